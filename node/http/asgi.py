@@ -1,6 +1,6 @@
-"""ASGI as this server speaks it: its shapes, and what an application gets beyond the standard.
+"""ASGI type aliases, and the extensions that this server offers to applications.
 
-Applications find the extensions in `scope["extensions"]`; behind another server there are none.
+Applications find the extensions in `scope["extensions"]`. Other ASGI servers do not provide them.
 """
 
 from __future__ import annotations
@@ -12,30 +12,29 @@ from typing import Any
 from node import limits
 from node.errors import HoldfastError
 
-# ASGI's own shapes are open mappings.
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
 Headers = list[tuple[bytes, bytes]]
 
-# Fills the view with the next bytes of a body and says how many; TimeoutError when none come.
+# Fills the view with the next body bytes and returns their count. Raises TimeoutError if the client stalls.
 ReceiveInto = Callable[[memoryview], Awaitable[int]]
 
-ABORT = "holdfast.abort"  # breaks the connection off
-BEGAN = "holdfast.began"  # when the request's head arrived, on the monotonic clock
-REJECTED_EARLY = "holdfast.hopeless"  # the application's `refuses` said so: the answer must not wait for anything
-RECEIVE_INTO = "holdfast.receive_into"  # a body of announced length, past the messages
-TLS = "holdfast.tls"  # the version that the connection speaks
+ABORT = "holdfast.abort"  # a callable that aborts the connection
+BEGAN = "holdfast.began"  # when the request headers arrived, on the monotonic clock
+REJECTED_EARLY = "holdfast.hopeless"  # `refuses` rejected the request: respond without awaiting
+RECEIVE_INTO = "holdfast.receive_into"  # reads a body of known length without ASGI messages
+TLS = "holdfast.tls"  # the connection's TLS version
 
 STALLED = "holdfast.stalled"  # message type: the client sent nothing for BODY_PROGRESS_TIMEOUT_S
 
-# Status, headers and body for a client whose bytes never became a request.
+# Returns the status, headers and body of the response to an unparsable request.
 Refusal = Callable[[HoldfastError], tuple[int, Headers, bytes]]
 
 
 def with_receive_timeout(receive: Receive) -> Receive:
-    """`receive` of a server that would wait for ever. Our own bounds its waits itself, at less cost."""
+    """Adds a timeout to another server's `receive`. This server enforces the timeout itself, at lower cost."""
 
     async def receive_in_time() -> Message:
         try:

@@ -1,18 +1,17 @@
-"""An upload's bytes from the socket straight into the buffer they are meant for.
+"""Reads an upload from the socket directly into its destination buffer.
 
-Theory of operation. To the parser a body of known length is nothing but bytes to hand on, and every hand
-they pass through copies them: the event loop, the parser, the request. So the reads of a connection
-whose request takes a plain body (Content-Length, no aws-chunked) are turned over to an inlet:
+The event loop, the parser and the request would each copy the body. For a plain body (Content-Length, not
+aws-chunked), a DirectBodyReader therefore takes over the connection's reads:
 
-    parser     the request asks for its body          -> paused
-    paused     a view is offered                      -> filling
-    filling    the view is full                       -> paused (the client waits in the kernel's buffers)
-               the request gives up, or is cancelled  -> paused (the view is nobody's from this moment)
+    parser     the application requests the body      -> paused
+    paused     a view is offered                      -> reading
+    reading    the view is full                       -> paused (further data waits in the kernel)
+               the request times out or is cancelled  -> paused (the view is released immediately)
     paused     the body is complete                   -> parser
-               the request was answered before that   -> parser, and the connection closes
+               the response was sent before that      -> parser, and the connection closes
 
-A view never reaches beyond the body's end, so the next request's first byte is left to the parser. That
-has seen none of what came this way, and cannot be told: the connection goes on with a fresh one.
+A view never extends past the end of the body, so the next request is left to the parser. The old parser has not
+seen the body and cannot skip it, so the connection continues with a new one.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ _NOTHING = memoryview(b"")
 
 
 class DirectBodyReader(asyncio.BufferedProtocol):
-    """Reads a transport in place of `parser`, which goes on to hear everything else of the connection."""
+    """Reads from the transport instead of `parser`, and forwards all other connection events to it."""
 
     def __init__(
         self,
@@ -36,25 +35,25 @@ class DirectBodyReader(asyncio.BufferedProtocol):
         parser: asyncio.Protocol,
         full: Callable[[], None],
     ) -> None:
-        """Takes over; `full` is called when an offered view has no room left."""
+        """Takes over the transport. `full` is called whenever an offered view is full."""
         self._loop = loop
         self._flow = flow
         self._parser = parser
         self._full = full
         self._view = _NOTHING
         self._filled = 0
-        self.moved_at = loop.time()  # when bytes came, or were first waited for
+        self.moved_at = loop.time()  # when data last arrived, or the wait began
         flow.pause_reading()
         transport.set_protocol(self)
 
     def offer(self, view: memoryview) -> None:
-        """Read into `view`, which has room, until it is full or withdrawn."""
+        """Reads into the non-empty `view` until it is full or withdrawn."""
         self._view, self._filled = view, 0
         self.moved_at = self._loop.time()
         self._flow.resume_reading()
 
     def withdraw(self) -> int:
-        """Nothing more is written into the view; -> the bytes that it got."""
+        """Stops writing into the view and returns the number of bytes written."""
         self._flow.pause_reading()
         self._view = _NOTHING
         return self._filled
@@ -63,7 +62,7 @@ class DirectBodyReader(asyncio.BufferedProtocol):
     def full(self) -> bool:
         return self._filled == len(self._view)
 
-    # ---- what the transport calls ------------------------------------------------------------------
+    # ---- called by the transport ----
     def get_buffer(self, sizehint: int) -> memoryview:
         return self._view[self._filled :]
 

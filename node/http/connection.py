@@ -1,18 +1,15 @@
-"""A client's connection: HTTP/1 over httptools' parser, with a bound on everything a client may do or leave undone.
-
-Theory of operation. A connection is idle, in a header, in a request, or lingering:
+"""An HTTP/1 client connection, built on the httptools parser, with a timeout or size limit in every state.
 
     idle       first byte -> header; KEEPALIVE_IDLE_S (HEADER_TIMEOUT_S before the first request) -> closed
-    header     complete -> request; HEADER_TIMEOUT_S -> closed; MAX_HEADER_BYTES -> refused and closed
-    request    answered -> idle; answered before the body was read -> lingering
-    (too many connections: those idle for longest are closed for new ones)
-    lingering  half closed, the rest of the upload is thrown away, LINGER_S -> closed
+    header     complete -> request; HEADER_TIMEOUT_S -> closed; MAX_HEADER_BYTES -> rejected and closed
+    request    response sent -> idle; response sent before the body was read -> lingering
+    lingering  half closed, discarding the rest of the upload; LINGER_S -> closed
 
-Lingering exists since closing with unread bytes resets the connection, and a reset can overtake the
-answer. Bodies are not read before the request asks for them (that is also what sends 100 Continue),
-and are then handed over in the chunks they arrived in, without joining, or read straight into the buffer
-they are for (node.http.body_reader). Requests that come before the last one was answered wait, and no more is
-read. One timer serves all states: most requests come and go before it rings, and leave it as it is.
+Lingering is needed because closing a socket with unread data resets the connection, and the reset can overtake the
+response. A body is read only when the application requests it, which also sends 100 Continue. It is passed on in
+the chunks in which it arrived, or read directly into its destination buffer (node.http.body_reader). A pipelined
+request waits, with reading paused, until the previous response is complete. At the connection limit, the
+connections idle for longest are closed. One timer serves all states, and most requests finish without touching it.
 """
 
 from __future__ import annotations
@@ -38,7 +35,7 @@ from node.http.flow_control import FlowControl
 from node.http.head import STATUS_LINES, framing, split_target, too_large, without_upgrade
 
 KEEPALIVE_IDLE_S = 75.0
-LINGER_S = 2.0  # after an early answer: how long the rest of the upload is thrown away
+LINGER_S = 2.0  # how long the rest of an upload is discarded after an early response
 _KEEPALIVE = (
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
     (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 15),
@@ -47,19 +44,19 @@ _KEEPALIVE = (
     (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(limits.BODY_PROGRESS_TIMEOUT_S * 1000)),
 )
 
-IDLE_CLOSE_BATCH = 64  # idle connections, when there are too many
+IDLE_CLOSE_BATCH = 64  # idle connections closed at a time at the connection limit
 _ASGI = {"version": "3.0", "spec_version": "2.3"}
 
 
 class Register(Protocol):
-    """What a server knows of its connections (uvicorn's `server_state`): it ends them by these."""
+    """The server's open connections and tasks (uvicorn's `server_state`), which it closes at shutdown."""
 
     connections: set[Any]
     tasks: set[asyncio.Task[None]]
 
 
 class HttpConnection(asyncio.Protocol):
-    """One connection. `app` is an ASGI application; one with `refuses` is asked by it about each long body."""
+    """One client connection. If the ASGI `app` has a `refuses` method, it is called for each large request body."""
 
     transport: asyncio.Transport
     flow: FlowControl
@@ -73,17 +70,17 @@ class HttpConnection(asyncio.Protocol):
         self._tasks = state.tasks
         self._parser = self._new_parser()
         self._timer: asyncio.TimerHandle | None = None
-        self._ends_at = math.inf  # unless the client does what is expected of it
+        self._ends_at = math.inf  # when the connection times out
         self._made_at = self._head_at = 0.0
         self._lingering = False
-        self._tls = ""  # its version, as "1.3"; "" without TLS
-        self._peers: Scope = {}  # what all requests of the connection have in common
-        # The request that is being received, and those that are not answered yet.
+        self._tls = ""  # the TLS version, such as "1.3"; "" without TLS
+        self._peers: Scope = {}  # scope entries shared by all requests of the connection
+        # The request being received, and the requests that await a response.
         self._in_header = False
         self._header_bytes = 0
         self._target = b""
         self._headers: Headers = []
-        self._plain_head = b""  # of a request that offers an upgrade, until it is parsed again
+        self._plain_head = b""  # an upgrade request's head, until it is parsed again
         self._latest: Exchange | None = None
         self._unanswered: deque[tuple[Exchange, Scope]] = deque()
 
@@ -93,7 +90,7 @@ class HttpConnection(asyncio.Protocol):
         self.flow = FlowControl(self.loop, transport)
         self._connections.add(self)
         encrypted = transport.get_extra_info("sslcontext") is not None
-        # What speaks TLS counts a buffer of no bytes as full where the limit is 0.
+        # With a limit of 0, the TLS transport would treat an empty buffer as full.
         transport.set_write_buffer_limits(high=1 if encrypted else 0, low=0)
         secured = transport.get_extra_info("ssl_object")
         self._tls = "" if secured is None else (secured.version() or "").removeprefix("TLSv")
@@ -116,9 +113,9 @@ class HttpConnection(asyncio.Protocol):
             self._end_after(limits.HEADER_TIMEOUT_S)
 
     def _close_idle(self) -> bool:
-        """Closes those that were idle for longest, as clients expect of them -> whether there were any.
+        """Closes the connections that have been idle longest. Returns whether there were any.
 
-        Several at a time: to look for them costs more than they do when they come back.
+        It closes a batch, because the search costs more than the clients' reconnections.
         """
         idle = [each for each in self._connections if each is not self and each.is_idle]
         for each in heapq.nsmallest(IDLE_CLOSE_BATCH, idle, key=HttpConnection._last_active_at):
@@ -127,12 +124,12 @@ class HttpConnection(asyncio.Protocol):
         return bool(idle)
 
     def _last_active_at(self) -> float:
-        """When its last request began, or it did."""
+        """Returns when the last request began, or when the connection opened."""
         return self._head_at or self._made_at
 
     @property
     def is_idle(self) -> bool:
-        """Nothing of a request is here, and none is under way."""
+        """Whether no request is being received or served."""
         busy = self._in_header or self._unanswered or self._lingering
         return not busy and not self.transport.is_closing()
 
@@ -145,18 +142,18 @@ class HttpConnection(asyncio.Protocol):
             exchange.disconnect()
         self._unanswered.clear()
         self.flow.resume_writing()
-        self._latest = self._parser = None  # they know this connection: no circle
+        self._latest = self._parser = None  # breaks the reference cycles
 
     def shutdown(self) -> None:
-        """The server stops: what is under way may end."""
+        """Closes the connection once the requests in progress have finished."""
         if self._unanswered:
             self._unanswered[-1][0].keep_alive = False
         else:
             self.transport.close()
 
-    # ---- time --------------------------------------------------------------------------------------------
+    # ---- timeouts ----
     def _end_after(self, seconds: float) -> None:
-        """Closes the connection then, unless another time is set before."""
+        """Sets the connection's timeout, replacing any earlier one."""
         self._ends_at = self.loop.time() + seconds
         if self._timer is not None and self._timer.when() > self._ends_at:
             self._timer.cancel()
@@ -171,13 +168,13 @@ class HttpConnection(asyncio.Protocol):
         elif self._ends_at < math.inf:
             self._timer = self.loop.call_at(self._ends_at, self._on_timer)
 
-    # ---- bytes in ----------------------------------------------------------------------------------------
+    # ---- input ----
     def data_received(self, data: bytes) -> None:
         if self._lingering:
             return
         latest = self._latest
         began_before = self._in_header
-        # Behind the body of a request under way, where a header begins in `data` is not known.
+        # After the body of a request in progress, the offset of the next header in `data` is unknown.
         all_header = began_before or (
             not self._unanswered and (latest is None or not latest.more_body)
         )
@@ -216,7 +213,7 @@ class HttpConnection(asyncio.Protocol):
         return head + rest
 
     def eof_received(self) -> bool:
-        """The client sends no more; it may still wait for its answer (True keeps our direction open)."""
+        """Handles a half close. Returns True to keep the sending side open for a pending response."""
         if not self._unanswered:
             return False
         latest, _ = self._unanswered[-1]
@@ -226,24 +223,24 @@ class HttpConnection(asyncio.Protocol):
         return True
 
     def open_body_reader(self, full: Callable[[], None]) -> DirectBodyReader:
-        """The rest of this request's body does not come by way of the parser."""
+        """Switches to reading the rest of the request body directly, bypassing the parser."""
         return DirectBodyReader(self.loop, self.transport, self.flow, self, full)
 
     def close_body_reader(self) -> None:
-        """The body has come to its end: what follows is the next request."""
-        if self._parser is not None:  # else the connection is gone
+        """Switches back to the parser at the end of the body."""
+        if self._parser is not None:  # None after the connection was lost
             self._parser = self._new_parser()
             self.transport.set_protocol(self)
             self.flow.resume_reading()
 
     def _new_parser(self) -> Any:
         parser = httptools.HttpRequestParser(self)
-        # Whatever follows a request that is its connection's last is not looked at, and no error.
+        # Ignore any data after the connection's last request.
         parser.set_dangerous_leniencies(lenient_data_after_close=True)
         return parser
 
     def _refuse(self, error: HoldfastError) -> None:
-        """Answer what never became a request. One that is under way learns that its body broke."""
+        """Sends an error for unparsable input. If a request is in progress, marks its body as broken instead."""
         if self._unanswered:
             self._unanswered[-1][0].break_body()
             self.flow.pause_reading()
@@ -262,7 +259,7 @@ class HttpConnection(asyncio.Protocol):
     # ---- parser callbacks ----------------------------------------------------------------------------------
     def on_message_begin(self) -> None:
         self._in_header = True
-        self._head_at = self.loop.time()  # when the loop woke up for it, not when its turn came
+        self._head_at = self.loop.time()  # when this event loop iteration began
         self._header_bytes = 0
         self._target = b""
         self._headers = []
@@ -311,23 +308,23 @@ class HttpConnection(asyncio.Protocol):
             self._start(exchange, scope)
 
     def on_body(self, body: bytes) -> None:
-        assert self._latest is not None, "a head came before"
+        assert self._latest is not None, "headers precede the body"
         self._latest.take(body)
 
     def on_message_complete(self) -> None:
         if self._plain_head:
             return
-        assert self._latest is not None, "a head came before"
+        assert self._latest is not None, "headers precede the body"
         self._latest.end_body()
 
-    # ---- requests and their ends -----------------------------------------------------------------------------
+    # ---- running requests ----
     def _start(self, exchange: Exchange, scope: Scope) -> None:
         task = self.loop.create_task(exchange.run(self._app, scope))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     def _reject_early(self, exchange: Exchange, scope: Scope) -> bool:
-        """Answers what has no chance before anything else of this turn of the loop, where a task would come last."""
+        """Rejects an upload that cannot be admitted. Runs inline, because a new task would wait behind all others."""
         if self._refuses is None or self.flow.write_paused or not self._refuses(scope):
             return False
         scope["extensions"][REJECTED_EARLY] = True
@@ -336,7 +333,7 @@ class HttpConnection(asyncio.Protocol):
             contextvars.copy_context().run(work.send, None)
         except StopIteration:
             return True
-        raise AssertionError("a refusal waits for nothing")
+        raise AssertionError("an early rejection must not suspend")
 
     def next_request(self) -> None:
         self._unanswered.popleft()
@@ -351,15 +348,15 @@ class HttpConnection(asyncio.Protocol):
     def linger(self) -> None:
         self._lingering = True
         self._unanswered.clear()
-        self.transport.set_protocol(self)  # an inlet may have it
+        self.transport.set_protocol(self)  # a DirectBodyReader may be installed
         if self.transport.is_closing():
             return
-        if self.transport.can_write_eof():  # what speaks TLS cannot
+        if self.transport.can_write_eof():  # TLS transports cannot half close
             self.transport.write_eof()
         self.flow.resume_reading()
         self._end_after(LINGER_S)
 
-    # ---- bytes out --------------------------------------------------------------------------------------------
+    # ---- output ----
     def pause_writing(self) -> None:
         self.flow.pause_writing()
 
@@ -368,6 +365,6 @@ class HttpConnection(asyncio.Protocol):
 
 
 def _address(transport: asyncio.Transport, which: str) -> tuple[str, int] | None:
-    """Host and port of one end; None where it has none, or is gone."""
+    """Returns the host and port of one end, or None if they are unavailable."""
     found = transport.get_extra_info(which)
     return (str(found[0]), int(found[1])) if isinstance(found, tuple) else None

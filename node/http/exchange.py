@@ -1,4 +1,4 @@
-"""One request and its response on a connection: the ASGI side of node.http.connection."""
+"""One HTTP request and its response: the ASGI side of node.http.connection."""
 
 from __future__ import annotations
 
@@ -14,26 +14,24 @@ from node.http.flow_control import FlowControl
 from node.http.head import STATUS_LINES, Framing
 from node.observe.log import get_logger
 
-CLIENT_READ_AHEAD_BYTES = (
-    256 * limits.KIB
-)  # of an upload, received and not yet taken by its request
-_SMALL_WRITE = 64 * limits.KIB  # head and body go out in one write up to here
+CLIENT_READ_AHEAD_BYTES = 256 * limits.KIB  # received but not yet read by the application
+_SMALL_WRITE = 64 * limits.KIB  # up to this size, headers and body are sent in one write
 _FAILED = b"Internal Server Error"
 
 
 class Connection(Protocol):
-    """What an exchange asks of its connection."""
+    """The methods that an exchange calls on its connection."""
 
     loop: asyncio.AbstractEventLoop
     transport: asyncio.Transport
     flow: FlowControl
 
     def next_request(self) -> None:
-        """The response is complete, and the connection is kept."""
+        """Continues with the next request after a complete response."""
         ...
 
     def linger(self) -> None:
-        """The response is complete, and the client may still be sending."""
+        """Closes gracefully after a complete response, while the client may still be sending."""
         ...
 
     def open_body_reader(self, full: Callable[[], None]) -> DirectBodyReader: ...
@@ -41,7 +39,7 @@ class Connection(Protocol):
 
 
 class Exchange:
-    """One request and its response. It does not hold the scope, which has methods of it: no circle."""
+    """One request and its response. It does not reference the scope, which would create a reference cycle."""
 
     __slots__ = (
         "_body_reader",
@@ -77,13 +75,13 @@ class Exchange:
         self._flow = connection.flow
         self._method = method
         self._is_http_10 = version == "1.0"
-        self._changed: asyncio.Event | None = None  # made when somebody waits
+        self._changed: asyncio.Event | None = None  # created on the first wait
         self.keep_alive = keep_alive
         self.disconnected = False
         # the request
         self.left_to_come, self._waits = framing
         self.more_body = True
-        self.broken = False  # the body's framing broke: it will never be complete
+        self.broken = False  # a framing error: the body will never be complete
         self._chunks: deque[bytes] = deque()
         self._buffered = 0
         self._is_wanted = False
@@ -93,18 +91,18 @@ class Exchange:
         self._started = False
         self.answered = False
         self._head = b""
-        self._owed = 0  # bytes, by Content-Length
+        self._owed = 0  # body bytes still to send, by Content-Length
         self._chunked = False
-        self._until_closed = False  # to a client of HTTP/1.0 the connection's end is the body's
+        self._until_closed = False  # HTTP/1.0: closing the connection ends the body
 
     async def run(self, app: Callable[[Scope, Receive, Send], Any], scope: Scope) -> None:
-        """Has the application answer. One that fails or forgets to is an error of ours: 500, or a broken response."""
+        """Runs the application. If it raises or sends no response, the client gets a 500 or an aborted response."""
         try:
             await app(scope, self.receive, self.send)
-        except asyncio.CancelledError:  # the server stops, and its grace is over
+        except asyncio.CancelledError:  # the shutdown grace period has expired
             if not self.answered:
                 self.abort()
-        except Exception as error:  # a chokepoint: no application brings its connection down
+        except Exception as error:  # an application error must not escape the connection
             await self._fail(error)
         else:
             if not self.answered and not self.disconnected:
@@ -112,7 +110,7 @@ class Exchange:
 
     async def _fail(self, error: Exception | None) -> None:
         log = get_logger("holdfast.http")
-        log.error("the application failed to answer a request", exc_info=error)
+        log.error("HTTP application failed to respond", exc_info=error)
         if self.answered:
             return
         if self._started:
@@ -123,9 +121,9 @@ class Exchange:
         await self.send({"type": "http.response.start", "status": 500, "headers": headers})
         await self.send({"type": "http.response.body", "body": _FAILED})
 
-    # ---- the connection tells -----------------------------------------------------------------------
+    # ---- called by the connection ----
     def take(self, data: bytes) -> None:
-        """The next bytes of the body; nobody wants them once the request is answered."""
+        """Buffers the next body bytes, or discards them if the response is already complete."""
         if self.left_to_come is not None:
             self.left_to_come -= len(data)
         if self.answered:
@@ -142,7 +140,7 @@ class Exchange:
         self._wake()
 
     def break_body(self) -> None:
-        """It will never be complete. The application may still answer, and that is the last answer."""
+        """Marks the body as incomplete. The application may still respond; the connection then closes."""
         self.broken = True
         self.keep_alive = False
         self._wake()
@@ -161,7 +159,7 @@ class Exchange:
         self._changed.clear()
         await self._changed.wait()
 
-    # ---- the body comes in --------------------------------------------------------------------------
+    # ---- request body ----
     def _send_continue(self) -> None:
         if self._waits and not self._transport.is_closing():
             self._transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
@@ -188,10 +186,10 @@ class Exchange:
         return {"type": "http.request", "body": b"", "more_body": False}
 
     async def receive_into(self, view: memoryview) -> int:
-        """Puts the next bytes of a body of announced length into `view`; -> how many.
+        """Reads the next bytes of a body of known length into `view` and returns their count.
 
-        Fewer than it has room for only at the body's end, or when the client is gone. TimeoutError when
-        the client sends nothing for BODY_PROGRESS_TIMEOUT_S. `receive` still tells of the end.
+        The view is filled unless the body ends or the client disconnects. Raises TimeoutError if the client sends
+        nothing for BODY_PROGRESS_TIMEOUT_S. `receive` still reports the end of the body.
         """
         assert self.left_to_come is not None, "the body has a length"
         self._send_continue()
@@ -204,7 +202,7 @@ class Exchange:
         return filled + await self._fill(self._body_reader, view[filled : filled + space])
 
     def _drain_into(self, view: memoryview) -> int:
-        """What has come before anybody asked for it."""
+        """Copies already buffered bytes into `view` and returns their count."""
         filled = 0
         while self._chunks and filled < len(view):
             chunk = self._chunks[0]
@@ -255,7 +253,7 @@ class Exchange:
         return self.disconnected or self.answered or self.broken
 
     async def _wait_for_message(self) -> bool:
-        """False when the client owes us body bytes and sends none in time."""
+        """Waits for the next ASGI message. Returns False if the client stalls while sending the body."""
         stalled = False
 
         def stall() -> None:
@@ -280,7 +278,7 @@ class Exchange:
             return True
         return not self.more_body and not self._end_given
 
-    # ---- the response goes out ------------------------------------------------------------------------
+    # ---- response ----
     async def send(self, message: Message) -> None:
         if self._flow.write_paused and not self.disconnected:
             await self._flow.drain()
@@ -294,18 +292,18 @@ class Exchange:
             more = message.get("more_body", False)
             self._write(body, more)
             if more and self._flow.write_paused and isinstance(body, memoryview):
-                await self._flow.drain()  # the view may be used again when we return
+                await self._flow.drain()  # the caller may reuse the view after this returns
             if not more:
                 self._finish()
         else:
             raise RuntimeError(f"ASGI message {kind!r} is out of order")
 
     def _start(self, status: int, headers: Iterable[tuple[bytes, bytes]]) -> None:
-        """Makes the response's head, which goes out with the first of its body."""
+        """Builds the status line and headers, which are sent with the first body chunk."""
         keep_alive = self.keep_alive and not self._must_close()
         length: int | None = None
         parts = [STATUS_LINES[status]]
-        lines = 2  # the first and the last one
+        lines = 2  # the status line and the final blank line
         for name, value in headers:
             lower = name.lower()
             if lower == b"content-length":
@@ -328,7 +326,7 @@ class Exchange:
         parts.append(b"\r\n")
         head = b"".join(parts)
         if head.count(b"\n") != lines or head.count(b"\r") != lines or b"\0" in head:
-            raise RuntimeError("a response header holds a line break or NUL")
+            raise RuntimeError("a response header contains a line break or NUL")
         self._head = head
         self._owed = 0 if self._method == "HEAD" else length or 0
         self._chunked, self._until_closed = chunked, until_closed
@@ -336,7 +334,7 @@ class Exchange:
         self._started = True
 
     def _must_close(self) -> bool:
-        """Whether so much of the upload is still to come that the connection is better given up."""
+        """Returns whether to close the connection instead of discarding the rest of the upload."""
         if self._waits or self.broken or self._body_reader is not None:
             return True
         if not self.more_body:
@@ -377,6 +375,6 @@ class Exchange:
             self._transport.close()
 
     def abort(self) -> None:
-        """Break the connection off in the middle of a response: never a clean end."""
+        """Resets the connection, so that the client cannot mistake a partial response for a complete one."""
         self.disconnect()
         self._transport.abort()

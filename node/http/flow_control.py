@@ -1,4 +1,4 @@
-"""Flow control of one connection: what nobody wants yet stays in the kernel, and who takes nothing is cut off."""
+"""Flow control for one connection: applies backpressure to uploads and disconnects clients that stop reading."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from node import limits
 
 
 class FlowControl:
-    """Reading and writing of a transport, each paused and resumed as often as one likes."""
+    """Pauses and resumes a transport's reading and writing. Repeated calls are harmless."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, transport: asyncio.Transport) -> None:
         self._loop = loop
@@ -29,7 +29,7 @@ class FlowControl:
             self._is_reading = True
             self._transport.resume_reading()
 
-    # ---- the transport says so ---------------------------------------------------------------------
+    # ---- called by the transport ----
     def pause_writing(self) -> None:
         self.write_paused = True
         self._writable.clear()
@@ -37,16 +37,15 @@ class FlowControl:
             self._watch()
 
     def resume_writing(self) -> None:
-        """Also when the connection is gone: nobody waits for it then."""
+        """Wakes the writer. Also called when the connection is lost."""
         self.write_paused = False
         self._writable.set()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    # ------------------------------------------------------------------------------------------------
     async def drain(self) -> None:
-        """Wait until the kernel has taken everything, or the client has taken nothing for too long."""
+        """Waits until the kernel has accepted all data, or the connection is aborted for lack of progress."""
         await self._writable.wait()
 
     def _watch(self) -> None:

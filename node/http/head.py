@@ -1,4 +1,4 @@
-"""The heads of HTTP/1 messages, beyond what the parser checks of them."""
+"""HTTP/1 status lines, and checks of request lines and headers that the parser does not perform."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ STATUS_LINES = {
 
 
 class Framing(NamedTuple):
-    """How a request's body comes."""
+    """How a request body is delimited."""
 
     length: int | None  # 0 without a body, None for a chunked one
-    waits: bool  # for 100 Continue
+    waits: bool  # the client expects 100 Continue
 
 
 def framing(target: bytes, headers: Headers) -> Framing:
-    """Raises CodedError. That a request has both lengths, or one of them twice, the parser has refused."""
+    """Returns the body's framing. Raises CodedError. The parser has already rejected conflicting length headers."""
     length: int | None = 0
     coding = b"chunked"
     waits = False
@@ -43,9 +43,9 @@ def framing(target: bytes, headers: Headers) -> Framing:
     if size > limits.MAX_HEADER_BYTES:
         raise too_large()
     if coding != b"chunked":
-        raise CodedError("NotImplemented", "Transfer-Encoding may only be chunked.")
+        raise CodedError("NotImplemented", "Only the chunked Transfer-Encoding is supported.")
     if hosts > 1:
-        raise CodedError("InvalidRequest", "A request may have one Host header.")
+        raise CodedError("InvalidRequest", "A request must not have more than one Host header.")
     return Framing(length, waits)
 
 
@@ -63,7 +63,7 @@ def too_large() -> CodedError:
 
 
 def split_target(target: bytes) -> tuple[bytes, bytes]:
-    """(raw path, raw query) of a request target, which may be in absolute form."""
+    """Returns the raw path and query of a request target, which may be in absolute form."""
     target = target.partition(b"#")[0]
     if target[:1] != b"/" and b"://" in target:
         rest = target.partition(b"://")[2]

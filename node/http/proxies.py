@@ -1,4 +1,4 @@
-"""Who sent a request, where proxies stand in between: what HOLDFAST_TRUSTED_PROXIES say of it counts, and no others."""
+"""Determines a client's address and scheme, honoring X-Forwarded-* headers only from HOLDFAST_TRUSTED_PROXIES."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from typing import Any, NamedTuple
 
 
 class ClientOrigin(NamedTuple):
-    """The client as it came to the first proxy that is trusted, or to this node."""
+    """The client's address and scheme, as seen by the first trusted proxy or by this node."""
 
     address: str
     scheme: str  # "https" or "http"
 
 
 def sender(scope: Mapping[str, Any], trusted: tuple[str, ...]) -> ClientOrigin:
-    """Of an ASGI scope. Each proxy vouches for the address and the scheme of who connected to it, and for no more."""
+    """Returns the origin of a request. Each trusted proxy is believed only about its own direct peer."""
     client = scope.get("client")
     address, scheme = str(client[0]) if client else "", scope["scheme"]
     if not trusted or not is_trusted(address, trusted):
         return ClientOrigin(address, scheme)
-    hops = 1  # proxies that are trusted
+    hops = 1  # trusted proxies passed
     for candidate in reversed(_listed(scope, b"x-forwarded-for")):
         try:
             ipaddress.ip_address(candidate)
@@ -32,7 +32,7 @@ def sender(scope: Mapping[str, Any], trusted: tuple[str, ...]) -> ClientOrigin:
             break
         hops += 1
     schemes = _listed(scope, b"x-forwarded-proto")
-    if schemes:  # one of each proxy, or the first one's alone
+    if schemes:  # either one entry per proxy, or only the first proxy's
         forwarded = schemes[-min(hops, len(schemes))]
         scheme = "https" if forwarded.lower() == "https" else "http"
     return ClientOrigin(address, scheme)
@@ -40,7 +40,7 @@ def sender(scope: Mapping[str, Any], trusted: tuple[str, ...]) -> ClientOrigin:
 
 @lru_cache(maxsize=4096)
 def is_trusted(address: str, trusted: tuple[str, ...]) -> bool:
-    """Whether the address is in one of these networks."""
+    """Returns whether the address is in one of the trusted networks."""
     try:
         found = ipaddress.ip_address(address)
         return any(found in ipaddress.ip_network(net, strict=False) for net in trusted)

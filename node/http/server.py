@@ -1,4 +1,4 @@
-"""HTTP servers for the node's loop: uvicorn listens and stops, node.http.connection speaks to clients."""
+"""An HTTP server on the node's event loop. uvicorn listens and shuts down; node.http.connection handles clients."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from node.http.connection import HttpConnection, Register
 
 _CANCEL_TIMEOUT_S = 0.5
 _BACKLOG = 1024
-_ACCEPT_BATCH = 4  # in one turn of the loop; uvloop accepts but one at each descriptor
+_ACCEPT_BATCH = 4  # per event loop iteration; uvloop accepts only one per descriptor
 
 
 async def listening(
     host: str, port: int, backlog: int | None = _BACKLOG, *, shared: bool = False
 ) -> socket.socket:
-    """A socket that listens there; CannotListen. `shared`: with others that say so, who get their part of clients.
+    """Returns a listening socket. Raises CannotListen. `shared` sets SO_REUSEPORT.
 
-    `backlog` None: it has the address, and listens when a server gets it.
+    If `backlog` is None, the socket is only bound, and the server that receives it starts listening.
     """
     listener: socket.socket | None = None
     try:
@@ -43,16 +43,16 @@ async def listening(
         if listener is not None:
             listener.close()
         raise CannotListen(
-            f"cannot listen on {host}:{port}: {error.strerror or error}. Another program "
-            "may hold the port, or the address may not be one of this machine."
+            f"cannot listen on {host}:{port}: {error.strerror or error}. Another program may "
+            "be using the port, or the address may not belong to this machine."
         ) from error
     return listener
 
 
 class HttpServer:
-    """One listening port on the running loop. `app` is any ASGI application; no lifespan is run.
+    """Serves an ASGI application on one port, without lifespan events.
 
-    `refusal`: the answer to what never became a request.
+    `refusal` builds the response to an unparsable request.
     """
 
     def __init__(
@@ -66,12 +66,12 @@ class HttpServer:
         backlog: int = _BACKLOG,
         listener: socket.socket | None = None,
     ) -> None:
-        """`listener`: where another process has taken the address already."""
+        """`listener` is a socket that another process has already bound."""
         self._host = host
         self._port = port
         self._backlog = backlog
         self._listener = listener
-        self._sockets: list[socket.socket] = []  # all of them the same
+        self._sockets: list[socket.socket] = []  # duplicates of one socket
 
         def connect(*, server_state: Register, **_: Any) -> HttpConnection:
             return HttpConnection(app, refusal, server_state)
@@ -93,26 +93,26 @@ class HttpServer:
 
     @property
     def port(self) -> int:
-        """The port listened on; the system's choice when it was given as 0."""
-        assert self._sockets, "start() comes first"
+        """The listening port, which the kernel chooses if 0 was given."""
+        assert self._sockets, "start() has not been called"
         port: int = self._sockets[0].getsockname()[1]
         return port
 
     async def start(self) -> None:
-        """Listen. CannotListen when the address cannot be taken."""
+        """Starts listening. Raises CannotListen if the address cannot be bound."""
         listener = self._listener or await listening(self._host, self._port, self._backlog)
         listener.listen(self._backlog)
         self._sockets = [listener, *(listener.dup() for _ in range(_ACCEPT_BATCH - 1))]
         await self._server.startup(sockets=self._sockets)
 
     async def stop(self, grace_s: float) -> None:
-        """Accept nothing more, let requests end for up to `grace_s`, then cut the rest off."""
+        """Stops accepting connections, waits up to `grace_s` for requests to finish, then aborts the rest."""
         if not self._sockets:
             return
         self._server.config.timeout_graceful_shutdown = grace_s  # type: ignore[assignment]
         state = self._server.server_state
         await self._server.shutdown(sockets=self._sockets)
-        if state.tasks:  # they were cancelled, and tell their clients
+        if state.tasks:  # cancelled tasks still send their error responses
             await asyncio.wait(list(state.tasks), timeout=_CANCEL_TIMEOUT_S)
         for connection in list(state.connections):
             if not connection.transport.is_closing():

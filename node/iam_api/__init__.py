@@ -1,0 +1,1 @@
+"""The AWS IAM and STS query APIs, served on the S3 port."""

@@ -1,6 +1,6 @@
-"""The table of actions: one row for each thing that a client of IAM or STS may ask, with all that AWS has it say.
+"""The table of IAM and STS actions, with their handlers and parameters.
 
-A contract test compares it with botocore's models: each parameter is done, or refused by its name.
+A contract test compares it with botocore's models: every parameter must be implemented or rejected by name.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def _row(
     signed: bool = True,
     free: bool = False,
 ) -> Action:
-    """`parameters`: their names, "!" behind those that are required. `unsupported`: those that nobody carries out."""
+    """Builds an action. `parameters` and `unsupported` are space-separated names; "!" marks a required parameter."""
     return Action(
         name=name,
         service=service,
@@ -53,7 +53,7 @@ def _row(
 
 
 def _policy_actions(kind: str) -> tuple[Action, ...]:
-    """The rows for the policies of a user, a group or a role."""
+    """Returns the actions on the policies of a user, group or role."""
     on = f"{kind}Name"
     return (
         _row(f"Attach{kind}Policy", policies.attach, f"{on}! PolicyArn!", on=on),
@@ -145,7 +145,7 @@ _IAM = (
     _row("UpdateRoleDescription", roles.describe, "RoleName! Description!", on="RoleName"),
     _row("UpdateAssumeRolePolicy", roles.update_trust, "RoleName! PolicyDocument!", on="RoleName"),
     _row("DeleteRole", roles.delete, "RoleName!", on="RoleName"),
-    # Asked before a role is deleted; there are no instances here.
+    # Clients call this before deleting a role. The list is always empty.
     _row(
         "ListInstanceProfilesForRole", roles.instance_profiles, "RoleName!" + _PAGE, on="RoleName"
     ),

@@ -1,7 +1,7 @@
-"""The IAM and STS query APIs: `POST /` with a form, on the port of S3.
+"""The ASGI application for the IAM and STS query APIs: form-encoded `POST /` requests on the S3 port.
 
-Read the form (bounded) - find the action - authenticate - authorise - act - answer in XML. Changes of identities
-are rare and small, so a request is one value from the start to the end; nothing of it streams.
+It reads the form (up to a size limit), looks up the action, authenticates, authorizes, runs the handler and
+responds in XML. Identity changes are rare and small, so nothing is streamed.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 import uuid
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Protocol
 
@@ -35,7 +35,7 @@ from node.observe.log import request_id as request_ids
 from node.runtime.ports import Clock, Rng
 from node.s3.errors import retry_headers
 
-# IAM is one service for all regions: its clients sign for this one, wherever they are.
+# IAM is a global service: clients always sign for this region.
 _REGIONS = frozenset({"us-east-1"})
 _FORM = b"application/x-www-form-urlencoded"
 
@@ -43,13 +43,13 @@ _FORM = b"application/x-www-form-urlencoded"
 _HEADERS = (
     (b"Content-Type", b"text/xml"),
     (b"Server", b"Holdfast"),
-    (b"Cache-Control", b"no-store"),  # secrets are in some of these answers
+    (b"Cache-Control", b"no-store"),  # some responses contain secrets
 )
 
 
 @dataclass(slots=True)
 class _ActionName:
-    """What a request turned out to ask for, for its answer and the books."""
+    """The action that a request names, for its response and metrics."""
 
     name: str = "Unknown"
     service: str = "iam"
@@ -63,11 +63,11 @@ class Metrics(Protocol):
 
 
 class QueryApi:
-    """An ASGI application for the requests that `takes` says are its own."""
+    """Serves the IAM and STS requests for which `takes` returns True."""
 
     def __init__(
         self,
-        identity: Identity,
+        identity: Callable[[], Identity],
         issuers: TokenVerifier,
         guard: Guard,
         metrics: Metrics,
@@ -88,7 +88,7 @@ class QueryApi:
 
     @staticmethod
     def takes(scope: Connection) -> bool:
-        """A form or a named action, posted to the root. S3 has no such request."""
+        """Returns whether the request posts a form or an Action to the root path, which no S3 request does."""
         if scope["method"] != "POST" or scope["raw_path"] != b"/":
             return False
         kind = next((value for name, value in scope["headers"] if name == b"content-type"), b"")
@@ -110,7 +110,7 @@ class QueryApi:
                 deadline=began + ADMIN["query"].total_s,
             )
             status, text = 200, responses.document(action.name, action.service, result, request_id)
-        except Exception as error:  # a chokepoint: nothing leaves here but an error document
+        except Exception as error:  # every failure becomes an error document
             fault = errors.translate(error)
             self._note(action.name, request_id, error, fault)
             headers += retry_headers(fault.retry_after_s)
@@ -126,25 +126,26 @@ class QueryApi:
         if isinstance(error, Shed):
             self._metrics.shed("query")
         if fault.internal:
-            self._log.error("unexpected", action=name, request_id=request_id, exc_info=error)
+            self._log.error("unexpected error", action=name, request_id=request_id, exc_info=error)
         else:
-            self._log.info("refused", action=name, code=fault.code, request_id=request_id)
+            self._log.info("request rejected", action=name, code=fault.code, request_id=request_id)
 
-    # ---- in -------------------------------------------------------------------------------------------
+    # ---- request handling ----
     async def _form(self, scope: Connection, receive: Receive) -> tuple[dict[str, Any], bytes]:
-        """What is asked, of the body and of the query string; and the body, for its digest."""
+        """Returns the parameters from the body and the query string, and the raw body for its digest."""
         receive = with_receive_timeout(receive)
         body = bytearray()
         more = True
         while more:
             message = await receive()
             if message["type"] == STALLED or message["type"] == "http.disconnect":
-                raise Refused("IncompleteSignature", "The request's body did not come.")
+                raise Refused("IncompleteSignature", "The request body is incomplete.")
             body += message.get("body", b"")
             more = message.get("more_body", False)
             if len(body) > limits.QUERY_BODY_BYTES:
                 raise Refused(
-                    "ValidationError", f"A request has {limits.QUERY_BODY_BYTES} bytes at the most."
+                    "ValidationError",
+                    f"The request body must not exceed {limits.QUERY_BODY_BYTES} bytes.",
                 )
         query = b"&".join(
             part
@@ -157,20 +158,20 @@ class QueryApi:
     async def _serve(
         self, scope: Connection, receive: Receive, action: _ActionName, until: float
     ) -> responses.Element | None:
-        """The result. The body is read in here, so that requests which wait for their turn hold none."""
+        """Returns the action's result. The body is read here, so that queued requests hold no body in memory."""
         form, body = await self._form(scope, receive)
         row = _row(form)
         action.name, action.service = row.name, row.service
         caller = ANONYMOUS_CALLER
         if row.signed:
             caller = await self._authenticate(scope, row, body, until)
-        directory = await self._identity.directory(deadline=until)
+        directory = await self._identity().directory(deadline=until)
         given = parameters.read(form, row.parameters, row.unsupported)
         audit.does(f"{row.service}:{row.name}", given)
         call = Call(
             caller=caller,
             given=_as_stored(given, directory.identities.get(caller.principal.account)),
-            identity=self._identity,
+            identity=self._identity(),
             issuers=self._issuers,
             directory=directory,
             deadline=until,
@@ -186,7 +187,7 @@ class QueryApi:
     ) -> Caller:
         digest = hashlib.sha256(body).hexdigest()
         parts = RequestParts("POST", scope["raw_path"], scope["query_string"], scope["headers"])
-        found = await self._identity.authenticate(
+        found = await self._identity().authenticate(
             parts,
             deadline=until,
             scope=SigningScope(services=(row.service,), regions=_REGIONS),
@@ -198,7 +199,7 @@ class QueryApi:
             if not hmac.compare_digest(found.auth.payload_sha256, digest):
                 raise content_sha256_mismatch(found.auth.payload_sha256, digest)
         elif found.auth.payload is not PayloadKind.UNSTATED:
-            raise AuthError("SignatureDoesNotMatch", "The body has to be under the signature.")
+            raise AuthError("SignatureDoesNotMatch", "The signature must cover the request body.")
         audit.by(found.caller.principal.arn, found.caller.access_key)
         return found.caller
 
@@ -212,7 +213,7 @@ class QueryApi:
 
 
 def _row(form: dict[str, Any]) -> Action:
-    """The row of the action; takes its name and version out of the form."""
+    """Removes Action and Version from the form and returns the action that they name."""
     name, version = form.pop("Action", ""), form.pop("Version", "")
     if not isinstance(name, str) or not name:
         raise Refused("MissingAction", "The request must contain the parameter Action.")
@@ -226,7 +227,7 @@ def _row(form: dict[str, Any]) -> Action:
 
 
 def _as_stored(given: Mapping[str, Any], directory: Directory | None) -> Mapping[str, Any]:
-    """Names in the letters that the directory has: IAM does not tell them apart by their case."""
+    """Replaces user, group and role names with their stored spelling, because IAM names ignore case."""
     if directory is None:
         return given
     found = dict(given)

@@ -1,4 +1,4 @@
-"""What a request to IAM is about, as policies see it: what it does to what, and its condition keys."""
+"""Authorizes IAM requests: derives the actions, resources and condition keys that policies are evaluated on."""
 
 from __future__ import annotations
 
@@ -12,31 +12,31 @@ from node.http.proxies import sender
 from node.iam_api import responses
 from node.iam_api.types import Action, Call, request_tags
 
-# What is not there before: its kind, and the parameter that names it.
+# Actions that create a resource: its type, and the parameter that names it.
 _CREATED = {
     "CreatePolicy": {"policy": "PolicyName"},
     "CreateVirtualMFADevice": {"mfa": "VirtualMFADeviceName"},
 }
-# To give somebody tags when he is made is a deed of its own.
+# Tagging a resource at creation requires an additional permission.
 _TAGGING = {
     "CreateUser": "iam:TagUser",
     "CreateRole": "iam:TagRole",
     "CreatePolicy": "iam:TagPolicy",
     "CreateVirtualMFADevice": "iam:TagMFADevice",
 }
-_REGION = "us-east-1"  # IAM is one service for all regions
+_REGION = "us-east-1"  # IAM is a global service
 _HEADER_KEYS = {b"user-agent": "aws:UserAgent", b"referer": "aws:Referer"}
 
 
 class Permission(NamedTuple):
-    """One of the things that a request does: the caller has to be allowed each of them."""
+    """An action on a resource. A request may require several."""
 
     action: str
     resource: str
 
 
 def context_of(scope: Scope, trusted_proxies: tuple[str, ...], now_s: float) -> dict[str, str]:
-    """From where, how and when."""
+    """Returns the condition keys for the request's origin, transport and time."""
     address, scheme = sender(scope, trusted_proxies)
     return {
         "aws:SourceIp": address,
@@ -54,12 +54,12 @@ def context_of(scope: Scope, trusted_proxies: tuple[str, ...], now_s: float) -> 
 
 
 def allows(call: Call, row: Action) -> bool:
-    """Whether the caller may do what the row says, to whom `call` names."""
+    """Returns whether the caller has all permissions that the action requires."""
     return first_denied(call, row) is None
 
 
 def first_denied(call: Call, row: Action) -> Permission | None:
-    """The first deed that the caller may not do."""
+    """Returns the first required permission that the caller does not have."""
     context = {**call.context, **conditions_of(call, row)}
     for permission in required_permissions(call, row):
         if not call.identity.allows(call.caller, permission.action, permission.resource, context):
@@ -72,7 +72,7 @@ def required_permissions(call: Call, row: Action) -> Iterator[Permission]:
     yield Permission(action, resource)
     if call.tags and row.name in _TAGGING:
         yield Permission(_TAGGING[row.name], resource)
-    if "NewPath" in row.parameters:  # policies may give more to whoever has the new name or path
+    if "NewPath" in row.parameters:  # policies may grant more to the new name or path
         kind = row.resource.removesuffix("Name")
         name = call.get(f"New{kind}Name") or call[row.resource]
         path = call.get("NewPath") or _path(resource)
@@ -80,12 +80,12 @@ def required_permissions(call: Call, row: Action) -> Iterator[Permission]:
 
 
 def _path(arn: str) -> str:
-    """The path in the ARN of a user or a group."""
+    """Returns the path in the ARN of a user or group."""
     return f"/{arn.partition('/')[2]}".rpartition("/")[0] + "/"
 
 
 def conditions_of(call: Call, row: Action) -> dict[str, Any]:
-    """What policies may ask of the request, and of the user or the role that it concerns."""
+    """Returns the condition keys for the request's parameters and for the user or role that it targets."""
     found: dict[str, Any] = {}
     if call.get("PolicyArn"):
         found["iam:PolicyARN"] = call["PolicyArn"]
@@ -108,7 +108,7 @@ def conditions_of(call: Call, row: Action) -> dict[str, Any]:
 
 
 def resource_of(call: Call, row: Action) -> str:
-    """The ARN that a policy has to allow the action on."""
+    """Returns the ARN of the resource that the action targets."""
     on, directory = row.resource, call.identities
     if on == "":
         for kind, name in _CREATED.get(row.name, {}).items():
@@ -133,6 +133,6 @@ def resource_of(call: Call, row: Action) -> str:
 
 
 def describe_denied(row: Action, permission: Permission) -> str:
-    """For a refusal: whose access key it is, only those are told who may ask."""
+    """Describes a denied permission for an error message, without revealing who owns an access key."""
     resource = "*" if row.resource == "AccessKeyId" else permission.resource
     return f"{permission.action} on resource: {resource}"

@@ -1,4 +1,4 @@
-"""docs/IAM_COMPATIBILITY.md out of the table of actions: `make docs` writes it, a test compares it."""
+"""Generates docs/IAM_COMPATIBILITY.md from the action table. `make docs` writes the file and a test compares it."""
 
 from __future__ import annotations
 
@@ -7,28 +7,29 @@ from node.iam_api.actions import ACTIONS
 _HEAD = """\
 # IAM and STS compatibility
 
-Every action with its parameters, and what is refused. Written by `make docs` from the table that every request goes
-through (`node/iam_api/actions.py`). Both services answer on the S3 port, to `POST /`: give a client of `iam` or `sts`
-the same endpoint as one of `s3`.
+This page lists every supported action and its parameters. `make docs` generates it from the table that routes every
+request (`node/iam_api/actions.py`). Both services accept `POST /` on the S3 port, so `iam` and `sts` clients use the
+same endpoint as `s3` clients.
 
-The permission that a policy has to allow is the action's name behind `iam:`. To create somebody with tags needs
-`iam:TagUser` or its like as well; to change a name or a path, the permission for the old one and the new one.
-Parameters in bold are required.
+An IAM action requires the permission `iam:` followed by its name. Creating a resource with tags also requires the
+tagging permission, such as `iam:TagUser`. Changing a name or path requires the permission on both the old and the new
+ARN. Required parameters are in bold.
 
-Everything else that AWS has is refused by its name: actions with `InvalidAction`, SAML, login profiles and server
-certificates among them, and the parameters of the last column with `NotImplemented` (501). MFA devices are virtual
-ones, of users: put `Base32StringSeed` into an authenticator app; no picture of it is made. A code is taken once.
+Other AWS actions, including those for SAML, login profiles and server certificates, return `InvalidAction`. The
+parameters in the last column return 501 `NotImplemented`.
+
+Only users can have MFA devices, and only virtual ones. Enter `Base32StringSeed` in an authenticator app; Holdfast does
+not generate a QR code. Each code can be used once.
 """
 
 
 def document() -> str:
-    """The whole file."""
     parts = [_HEAD]
     for service in ("iam", "sts"):
         lines = [
             f"## {service.upper()}",
             "",
-            "| action | parameters | refused |",
+            "| action | parameters | unsupported parameters |",
             "| --- | --- | --- |",
         ]
         for row in sorted(ACTIONS.values(), key=lambda row: row.name):

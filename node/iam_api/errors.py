@@ -1,4 +1,4 @@
-"""What went wrong, as the IAM and STS query APIs say it.
+"""Translates exceptions into IAM and STS error responses.
 
 Source: "Common errors" in the IAM and STS API references, and the errors of each action there.
 """
@@ -9,7 +9,8 @@ from dataclasses import dataclass
 
 from iam import errors as iam_errors
 from node import errors as node_errors
-from node.iam_api.responses import NAMESPACES, escape
+from node.iam_api.responses import NAMESPACES
+from node.xml_writer import element, fields, legal
 
 _STATUS = {
     "AccessDenied": 403,
@@ -71,7 +72,7 @@ _DIRECTORY: tuple[tuple[tuple[type[iam_errors.DirectoryError], ...], str], ...] 
     ((iam_errors.PolicyIsBuiltIn,), "AccessDenied"),
     ((iam_errors.InvalidName,), "ValidationError"),
 )
-# Codes of the S3 layer for what a signature lacks, and those of these services.
+# Maps S3 authentication error codes to IAM and STS codes.
 _AUTHENTICATION = {
     "AccessDenied": "AccessDenied",
     "ExpiredToken": "ExpiredToken",
@@ -87,12 +88,12 @@ _AUTHENTICATION = {
 
 
 class Refused(node_errors.CodedError):
-    """A request that these services refuse; `code` is one of theirs."""
+    """A rejected request. `code` is an IAM or STS error code."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fault:
-    """An error as the client sees it. `internal`: nobody foresaw it."""
+    """An error as the client sees it. `internal` marks an unexpected exception."""
 
     code: str
     message: str
@@ -106,11 +107,11 @@ class Fault:
 
 def translate(error: BaseException) -> Fault:
     if isinstance(error, node_errors.ClientError):
-        if error.code == "InvalidArgument":  # of a marker, which lists of S3 have as well
+        if error.code == "InvalidArgument":  # raised by the marker parser shared with S3
             return Fault(code="ValidationError", message=str(error))
         return Fault(code=error.code, message=str(error))
     if isinstance(error, iam_errors.AuthError):
-        # Never the details: they have the string to sign, and here nothing of use.
+        # Omit the details, which contain the string to sign and are of no use here.
         code = _AUTHENTICATION.get(error.code, "IncompleteSignature")
         return Fault(code=code, message=error.message)
     if isinstance(error, iam_errors.MalformedPolicy):
@@ -121,9 +122,9 @@ def translate(error: BaseException) -> Fault:
     if isinstance(error, iam_errors.DirectoryError):
         return Fault(code="InvalidInput", message=str(error))
     if isinstance(error, node_errors.Unavailable):
-        what = "The service cannot answer this request now. Please retry."
+        what = "The service is temporarily unavailable. Please retry."
         if isinstance(error, node_errors.OutcomeUnknown):
-            what = "The change was sent, but its outcome could not be learned in time. Look, then retry."
+            what = "The change timed out and may or may not have been applied. Check its result before you retry."
         return Fault(
             code="ServiceUnavailable", message=what, retry_after_s=max(1, error.retry_after_s)
         )
@@ -136,7 +137,6 @@ def translate(error: BaseException) -> Fault:
 
 def error_document(fault: Fault, *, service: str, request_id: str) -> bytes:
     kind = "Receiver" if fault.status >= 500 else "Sender"
-    return (
-        f'<ErrorResponse xmlns="{NAMESPACES[service]}"><Error><Type>{kind}</Type><Code>{fault.code}</Code>'
-        f"<Message>{escape(fault.message)}</Message></Error><RequestId>{request_id}</RequestId></ErrorResponse>"
-    ).encode("utf-8", "replace")
+    error = fields(Type=kind, Code=fault.code, Message=legal(fault.message))
+    content = fields(Error=error, RequestId=request_id)
+    return element("ErrorResponse", content, attributes={"xmlns": NAMESPACES[service]}).encode("")

@@ -1,6 +1,6 @@
-"""Judgements for the other API layers of this node, about identities and the cluster: as the IAM API judges.
+"""In-process IAM client for the console and the admin APIs.
 
-Identities come out of here with a permission, or not at all.
+It authorizes exactly as the IAM API does, and returns identities only after a successful permission check.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from node.identity.openid_login import CodeFlow
 from node.identity.service import Identity
 from node.runtime.ports import Clock
 
-# What the admin API can do, and IAM cannot.
+# An action of the admin API that has no IAM equivalent.
 _SET_USER_ENABLED = Action(
     name="SetUserEnabled", service="iam", handler=users.get, parameters={}, resource="UserName"
 )
 
 
 class AuthorizedDirectory:
-    """The identities of the caller's account, for a caller who may do what he asked for: `action`."""
+    """The identities of the caller's account, available once the caller has been authorized for `action`."""
 
     def __init__(self, call: Call, action: str) -> None:
         self._call = call
@@ -42,11 +42,11 @@ class AuthorizedDirectory:
         return self._call.identities
 
     def may(self, action: str, **given: str) -> bool:
-        """Whether he may do something else as well."""
+        """Returns whether the caller is also allowed another action."""
         return _allows(self._call, action, given)
 
     def new_key(self, access_key: str, secret: str) -> AccessKey:
-        """An access key that nobody has yet; random values where none are given."""
+        """Returns a new, unassigned access key. An empty id or secret is generated randomly."""
         return self._call.identity.changes.new_key(access_key, secret)
 
     async def change(self, modify: Callable[[Directory], Directory]) -> Directory:
@@ -54,17 +54,17 @@ class AuthorizedDirectory:
 
 
 class LocalIamClient:
-    """`scope` is that of the request that `caller` sent; actions are named as in `iam:CreateUser`."""
+    """Runs IAM actions, such as `iam:CreateUser`, for an authenticated caller. `scope` is the caller's request."""
 
     def __init__(
         self,
-        identity: Identity,
+        identity: Callable[[], Identity],
         issuers: TokenVerifier,
         clock: Clock,
         trusted_proxies: tuple[str, ...],
         logins: CodeFlow | None = None,
     ) -> None:
-        """`logins`: by the issuers that browsers may log in with."""
+        """`logins` handles OpenID Connect sign-in from browsers."""
         self.logins = logins
         self._identity = identity
         self._issuers = issuers
@@ -72,8 +72,8 @@ class LocalIamClient:
         self._trusted_proxies = trusted_proxies
 
     def may(self, scope: Scope, caller: Caller, action: str) -> bool:
-        """Whether the caller may do this to the cluster. Nobody is waited for: root needs no directory."""
-        return self._identity.allows(caller, action, "*", self._context(scope))
+        """Returns whether the caller may perform a cluster-wide action. Does no I/O: root needs no directory."""
+        return self._identity().allows(caller, action, "*", self._context(scope))
 
     async def identities(
         self,
@@ -84,8 +84,9 @@ class LocalIamClient:
         *,
         deadline: float,
     ) -> AuthorizedDirectory:
-        """AuthError("AccessDenied") where the caller may not. `action` may depend on who is there; `given` has
-        parameters of the action, and for a policy its name."""
+        """Authorizes `action`, which may depend on the directory, and returns the identities. Raises AuthError.
+        `given` contains the action's parameters, with PolicyName instead of PolicyArn.
+        """
         call = await self._call(scope, caller, deadline)
         wanted = action if isinstance(action, str) else action(call.identities)
         if not _allows(call, wanted, given):
@@ -101,7 +102,7 @@ class LocalIamClient:
         *,
         deadline: float,
     ) -> Mapping[str, Any]:
-        """Done as the IAM API does it, with its answer. A principal may be named by (kind, name) for its ARN."""
+        """Authorizes and runs an IAM action and returns its result. A (kind, name) value is replaced by its ARN."""
         call = await self._call(scope, caller, deadline)
         row = ACTIONS[action.removeprefix("iam:")]
         given = {
@@ -115,8 +116,9 @@ class LocalIamClient:
     async def take_role(
         self, scope: Scope, token: str, role: str, session: str, *, deadline: float
     ) -> tuple[Credential, str]:
-        """As STS gives a role to whoever a token of OpenID Connect proves, for as long as the role allows; with
-        the session's token."""
+        """Assumes a role with an OpenID Connect token, for its maximum duration. Returns credential and session
+        token.
+        """
         call = await self._call(scope, ANONYMOUS_CALLER, deadline)
         found = call.identities.role_index.get(role)
         given = {
@@ -128,7 +130,7 @@ class LocalIamClient:
         answer = await ACTIONS["AssumeRoleWithWebIdentity"].handler(replace(call, given=given))
         assert answer is not None
         made = answer["Credentials"]
-        credential = await self._identity.sessions.credential(
+        credential = await self._identity().sessions.credential(
             made["AccessKeyId"], made["SessionToken"], deadline=deadline
         )
         return credential, made["SessionToken"]
@@ -137,9 +139,9 @@ class LocalIamClient:
         return Call(
             caller=caller,
             given={},
-            identity=self._identity,
+            identity=self._identity(),
             issuers=self._issuers,
-            directory=await self._identity.directory(deadline=deadline),
+            directory=await self._identity().directory(deadline=deadline),
             deadline=deadline,
             now_s=self._clock.now(),
             context=self._context(scope),
@@ -158,7 +160,7 @@ def _allows(call: Call, action: str, given: Mapping[str, str]) -> bool:
 
 
 def _arn(directory: Directory, kind: str, name: str) -> str:
-    """Of a user, a group or a role, whether it is there or not."""
+    """Returns the ARN of a user, group or role, whether or not it exists."""
     indexes: Mapping[str, Mapping[str, Holder]] = {
         "user": directory.user_index,
         "group": directory.group_index,

@@ -1,8 +1,7 @@
-"""The parameters of the query APIs: how each is read, and what it may be. Their names mean the same everywhere.
+"""Parses and validates IAM and STS request parameters. A parameter name has the same meaning in every action.
 
-Lists come as `Name.member.1`, structures as `Name.member.1.Field`: `tree` puts that together.
-
-Source: the parameters of each action in the IAM and STS API references.
+Lists are encoded as `Name.member.1` and structures as `Name.member.1.Field`. Source: the parameters of each action
+in the IAM and STS API references.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ _MAX_DEPTH = 6
 
 
 def tree(encoded: bytes) -> dict[str, Any]:
-    """A form as nested names. Raises Refused for what is no form, or has a name twice."""
+    """Parses a form into nested dictionaries. Raises Refused if it is malformed or repeats a name."""
     try:
         pairs = parse_qsl(
             encoded.decode("ascii"),
@@ -43,9 +42,9 @@ def tree(encoded: bytes) -> dict[str, Any]:
         for part in parts[:-1]:
             place = place.setdefault(part, {})
             if not isinstance(place, dict):
-                raise invalid_parameter(name, "it is given in two ways")
+                raise invalid_parameter(name, "it is specified both as a value and as a structure")
         if parts[-1] in place:
-            raise invalid_parameter(name, "it is given twice")
+            raise invalid_parameter(name, "it is specified more than once")
         place[parts[-1]] = value
     return found
 
@@ -62,9 +61,9 @@ def _text(low: int, high: int, pattern: str = "") -> Reader:
 
     def read(name: str, value: Any) -> str:
         if not isinstance(value, str):
-            raise invalid_parameter(name, "it has one value")
+            raise invalid_parameter(name, "it must be a single value")
         if not low <= len(value) <= high:
-            raise invalid_parameter(name, f"it has {low} to {high} characters")
+            raise invalid_parameter(name, f"it must have {low} to {high} characters")
         if compiled is not None and not compiled.fullmatch(value):
             raise invalid_parameter(name, f"it must match {pattern}")
         return value
@@ -103,12 +102,12 @@ def _list(item: Reader, high: int) -> Reader:
             return ()
         members = value.get("member") if isinstance(value, Mapping) and len(value) == 1 else None
         if not isinstance(members, Mapping):
-            raise invalid_parameter(name, f"write {name}.member.1")
+            raise invalid_parameter(name, f"it must be a list, such as {name}.member.1")
         if len(members) > high:
-            raise invalid_parameter(name, f"it has up to {high} members")
+            raise invalid_parameter(name, f"it must have at most {high} members")
         wanted = [str(number) for number in range(1, len(members) + 1)]
         if set(members) != set(wanted):
-            raise invalid_parameter(name, "its members are numbered from 1")
+            raise invalid_parameter(name, "its members must be numbered consecutively from 1")
         return tuple(item(f"{name}.member.{number}", members[number]) for number in wanted)
 
     return read
@@ -117,7 +116,9 @@ def _list(item: Reader, high: int) -> Reader:
 def _structure(fields: Mapping[str, Reader]) -> Reader:
     def read(name: str, value: Any) -> dict[str, Any]:
         if not isinstance(value, Mapping) or set(value) - set(fields):
-            raise invalid_parameter(name, f"it has {', '.join(fields)}")
+            raise invalid_parameter(
+                name, f"it must be a structure with the fields {', '.join(fields)}"
+            )
         return {field: fields[field](f"{name}.{field}", value[field]) for field in value}
 
     return read
@@ -130,7 +131,7 @@ def _condition_key(name: str, value: Any) -> str:
     return key
 
 
-# ---- by name ----------------------------------------------------------------------------------------
+# ---- readers by parameter name ----
 
 _NAME = r"[\w+=,.@-]+"
 _document = _text(1, 131072)
@@ -211,15 +212,15 @@ READERS: Mapping[str, Reader] = {
 def read(
     form: Mapping[str, Any], names: Mapping[str, bool], unsupported: Collection[str] = ()
 ) -> dict[str, Any]:
-    """The values of an action's parameters; `names` says which must be there.
+    """Returns the validated parameters of an action. `names` maps each parameter to whether it is required.
 
-    Whatever else is there is refused, or what it asks for would silently not be done. `unsupported`: what AWS would do.
+    Any other parameter is rejected rather than silently ignored; one in `unsupported` raises NotImplemented.
     """
     for name, value in form.items():
         if name in unsupported:
             raise Refused("NotImplemented", f"The parameter {name} is not implemented.")
         if name not in names and value != "":
-            raise invalid_parameter(name, "this action does not have it")
+            raise invalid_parameter(name, "this action does not accept it")
     for name, required in names.items():
         if required and name not in form:
             raise Refused("ValidationError", f"The request must contain the parameter {name}.")

@@ -1,4 +1,4 @@
-"""Answers of the query APIs: plain values written as XML, and the values for what the directory holds."""
+"""Builds IAM and STS responses: converts identities to plain values, and serializes those as XML."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ from iam.model import (
     unique_id,
 )
 from node.s3.messages import codec
+from node.xml_writer import Content, element, fields, legal
 
 NAMESPACES = {
     "iam": "https://iam.amazonaws.com/doc/2010-05-08/",
@@ -30,39 +31,30 @@ NAMESPACES = {
 Element = Mapping[str, Any]
 
 T = TypeVar("T")
-escape = codec.escape_told
 
 
 class Entries(dict[str, int]):
-    """A map, which is written as a list of keys and values."""
+    """A map that is serialized as a list of key and value entries."""
 
 
 def document(action: str, service: str, result: Element | None, request_id: str) -> bytes:
-    """The whole answer. An action without a result has no result element."""
-    inner = "" if result is None else f"<{action}Result>{_text(result)}</{action}Result>"
-    return (
-        f'<{action}Response xmlns="{NAMESPACES[service]}">{inner}<ResponseMetadata>'
-        f"<RequestId>{request_id}</RequestId></ResponseMetadata></{action}Response>"
-    ).encode("utf-8", "replace")
+    """Returns the response document. It has no result element if `result` is None."""
+    outcome = None if result is None else element(f"{action}Result", _content(result))
+    metadata = fields(ResponseMetadata=fields(RequestId=request_id))
+    attributes = {"xmlns": NAMESPACES[service]}
+    return element(f"{action}Response", outcome, metadata, attributes=attributes).encode("")
 
 
-def _text(value: Any) -> str:
+def _content(value: Any) -> Content:
     if isinstance(value, Entries):
-        return "".join(
-            f"<entry><key>{escape(name)}</key><value>{count}</value></entry>"
-            for name, count in value.items()
-        )
+        return [element("entry", fields(key=name, value=count)) for name, count in value.items()]
     if isinstance(value, Mapping):
-        return "".join(
-            f"<{name}>{_text(inner)}</{name}>" for name, inner in value.items() if inner is not None
-        )
-    if isinstance(value, bool):
-        return "true" if value else "false"
+        return [element(name, _content(each)) for name, each in value.items() if each is not None]
     if isinstance(value, str):
-        return escape(value)
+        return legal(value)
     if isinstance(value, Sequence):
-        return "".join(f"<member>{_text(inner)}</member>" for inner in value)
-    return str(value)
+        return [element("member", _content(each)) for each in value]
+    return value if isinstance(value, bool) else str(value)
 
 
 def time(seconds: float) -> str:
@@ -70,11 +62,11 @@ def time(seconds: float) -> str:
 
 
 def policy_text(text: str) -> str:
-    """Policy documents are percent-encoded inside the XML."""
+    """Percent-encodes a policy document, as IAM responses require."""
     return quote(text, safe="")
 
 
-# ---- what the directory holds -----------------------------------------------------------------------
+# ---- identities ----
 
 
 def tags(found: Tags) -> list[Element]:
@@ -94,7 +86,7 @@ def group(directory: Directory, found: Group) -> Element:
 
 
 def role(directory: Directory, found: Role, cluster: Directory) -> Element:
-    """`cluster`: with the accounts whose principals may take it on."""
+    """Describes a role. `cluster` is the directory of all accounts, in which trusted principals are looked up."""
     trust = ids.shown(cluster, found.trust, found.principals or ())
     return {
         **_holder("Role", directory, found),
@@ -158,22 +150,21 @@ def policy(directory: Directory, found: Policy) -> Element:
     }
 
 
-# ---- pages ------------------------------------------------------------------------------------------
+# ---- pagination ----
 
 
 def page(
     items: Iterable[T], name: Callable[[T], str], marker: str, limit: int
 ) -> tuple[list[T], Element]:
-    """The items behind the marker in order of their names, whatever the case of their letters, and the elements that
-    say whether more follow.
-    """
+    """Returns one page of items after `marker`, sorted by name ignoring case, and the pagination elements."""
 
-    def place(name: str) -> tuple[str, str]:
+    def sort_key(name: str) -> tuple[str, str]:
         return name.lower(), name
 
-    after = place(codec.parse_list_token(marker) if marker else "")
+    after = sort_key(codec.parse_list_token(marker) if marker else "")
     found = sorted(
-        (item for item in items if place(name(item)) > after), key=lambda item: place(name(item))
+        (item for item in items if sort_key(name(item)) > after),
+        key=lambda item: sort_key(name(item)),
     )
     if len(found) <= limit:
         return found, {"IsTruncated": False}

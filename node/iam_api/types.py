@@ -1,4 +1,4 @@
-"""The layer's own values: an action's row in the table, and a request that was understood."""
+"""Types of the IAM and STS APIs: a parsed request and an action's definition."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from node.identity.service import Identity
 
 @dataclass(slots=True, kw_only=True)
 class Call:
-    """One request whose signature holds. `given` has its parameters, read."""
+    """An authenticated request. `given` contains its validated parameters."""
 
     caller: Caller
     given: Mapping[str, Any]
     identity: Identity
     issuers: TokenVerifier
-    directory: Directory  # of the cluster
+    directory: Directory  # all accounts
     deadline: float
     now_s: float
     context: Mapping[str, str] = field(default_factory=dict)  # condition keys
@@ -39,29 +39,29 @@ class Call:
 
     @property
     def identities(self) -> Directory:
-        """Of the caller's account, as they were when the request came."""
+        """The identities of the caller's account when the request arrived."""
         return self.directory.identities.get(self.account) or Directory(account=self.account)
 
     @property
     def tags(self) -> Tags:
-        """The parameter Tags, each name once."""
+        """The Tags parameter. Raises Refused if a key is empty or repeated."""
         found: dict[str, str] = {}
         for tag in self.get("Tags") or ():
             name = tag.get("Key", "")
             if not name or name in found:
-                raise Refused("InvalidInput", "Each tag has a Key of its own and a Value.")
+                raise Refused("InvalidInput", "Each tag must have a unique Key and a Value.")
             found[name] = tag.get("Value", "")
         return tuple(found.items())
 
     async def change(self, modify: Callable[[Directory], Directory]) -> Directory:
-        """Change the caller's account; what it is then."""
+        """Modifies the identities of the caller's account and returns the new state."""
         return await self.identity.changes.change_within(
             self.account, modify, deadline=self.deadline
         )
 
     @property
     def user_name(self) -> str:
-        """The user that is meant: the caller where none is named."""
+        """The UserName parameter, or by default the caller's name."""
         name = self.given.get("UserName")
         if name:
             return str(name)
@@ -73,13 +73,13 @@ class Call:
 
 
 def request_tags(tags: Mapping[str, str | tuple[str, ...]]) -> Mapping[str, str | tuple[str, ...]]:
-    """The condition keys for the tags that a request gives to somebody."""
+    """Returns the condition keys for the tags that a request sets."""
     named = {f"aws:RequestTag/{name}": value for name, value in tags.items()}
     return {**named, "aws:TagKeys": tuple(tags)} if tags else {}
 
 
 def resource_tags(tags: Tags) -> Mapping[str, str]:
-    """The condition keys for the tags of the user or the role that a request concerns."""
+    """Returns the condition keys for the tags of the user or role that a request targets."""
     return {
         f"{service}:ResourceTag/{name}": value for name, value in tags for service in ("aws", "iam")
     }
@@ -90,11 +90,11 @@ Handler = Callable[[Call], Awaitable[Element | None]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Action:
-    """One row of the table.
+    """The definition of one IAM or STS action.
 
-    `parameters` says of each whether it is required; `unsupported` are those that AWS has besides. `resource`: the
-    parameter that names what a policy has to allow it for. `signed`: false where the request proves itself in another
-    way. `free`: nobody is asked for a permission, or the handler asks.
+    `parameters` maps each name to whether it is required; `unsupported` lists AWS's other parameters. `resource` is
+    the parameter that names the resource to authorize. `signed` is False if the request authenticates without a
+    signature. `free` is True if the action needs no permission or its handler checks it.
     """
 
     name: str

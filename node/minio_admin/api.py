@@ -1,7 +1,7 @@
-"""MinIO's administration protocol, for `mc admin` and what else speaks it: `/minio/admin/v3/...` on the port of S3.
+"""The ASGI application for MinIO's administration API: `/minio/admin/v3/...` on the S3 port.
 
-Find the row - authenticate - read the body (bounded), and decrypt it where it came encrypted - have the handler ask the
-judge of every other door, and act - answer in JSON.
+It looks up the route, authenticates, reads the body (up to a size limit), decrypts it if necessary, runs the
+handler and responds in JSON. Handlers use the same authorization as the other APIs.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 import uuid
+from collections.abc import Callable
 from typing import Any, Protocol
 from urllib.parse import parse_qs, unquote
 
@@ -47,12 +48,12 @@ class Metrics(Protocol):
 
 
 class MinioAdminApi:
-    """An ASGI application for the requests that node.minio_admin.dispatch takes."""
+    """Serves the requests that node.minio_admin.dispatch accepts."""
 
     def __init__(
         self,
         services: Services,
-        identity: Identity,
+        identity: Callable[[], Identity],
         sealer: BodyCipher,
         guard: Guard,
         metrics: Metrics,
@@ -86,7 +87,7 @@ class MinioAdminApi:
             status, body = await self._guard.run(
                 "madmin", "request", _POLICY, None, attempt, deadline=began + _POLICY.total_s
             )
-        except Exception as error:  # a chokepoint: nothing leaves here but an error document
+        except Exception as error:  # every failure becomes an error document
             fault = errors.translate(error)
             self._note(name, error, fault)
             headers += retry_headers(fault.retry_after_s)
@@ -105,9 +106,9 @@ class MinioAdminApi:
         if isinstance(error, Shed):
             self._metrics.shed("madmin")
         if fault.internal:
-            self._log.error("unexpected", action=name, exc_info=error)
+            self._log.error("unexpected error", action=name, exc_info=error)
         else:
-            self._log.info("refused", action=name, code=fault.code)
+            self._log.info("request rejected", action=name, code=fault.code)
 
     async def _serve(
         self, scope: Connection, receive: Receive, path: str, route: Route | None, until: float
@@ -115,29 +116,31 @@ class MinioAdminApi:
         parts = RequestParts(
             scope["method"], scope["raw_path"], scope["query_string"], scope["headers"]
         )
-        found = await self._identity.authenticate(parts, deadline=until, scope=_SCOPE)
+        found = await self._identity().authenticate(parts, deadline=until, scope=_SCOPE)
         audit.by(found.caller.principal.arn, found.caller.access_key)
         audit.does(f"minio:{path}")
         if route is None:
             raise Refused(
                 "NotImplemented",
-                f"Holdfast does not serve {scope['method']} {path} of this protocol",
+                f"Holdfast does not implement {scope['method']} {path} of the MinIO admin API",
             )
         body = await _body(receive, route.max_bytes)
         digest = hashlib.sha256(body).hexdigest()
         if found.auth.kind is not AuthKind.HEADER or found.auth.payload is not PayloadKind.SIGNED:
-            raise invalid_argument("sign the SHA-256 of the body: x-amz-content-sha256")
+            raise invalid_argument(
+                "the signature must cover the body's SHA-256 in x-amz-content-sha256"
+            )
         if not hmac.compare_digest(found.auth.payload_sha256, digest):
             raise content_sha256_mismatch(found.auth.payload_sha256, digest)
         secret = ""
         if route.encrypted_request or route.encrypted_response:
-            secret = await self._identity.secret_of(found.auth, deadline=until)
+            secret = await self._identity().secret_of(found.auth, deadline=until)
         if route.encrypted_request:
             try:
                 body = await self._sealer.open(secret, body)
             except DecryptionFailed:
                 raise invalid_argument(
-                    "the body is not encrypted with the secret key of who asks"
+                    "the body is not encrypted with the caller's secret key"
                 ) from None
         call = Call(
             query={
@@ -168,9 +171,9 @@ async def _body(receive: Receive, max_bytes: int) -> bytes:
     while more:
         message = await receive()
         if message["type"] in (STALLED, "http.disconnect"):
-            raise invalid_argument("the request's body did not come")
+            raise invalid_argument("the request body is incomplete")
         body += message.get("body", b"")
         more = message.get("more_body", False)
         if len(body) > max_bytes:
-            raise invalid_argument(f"this request has {max_bytes} bytes at the most")
+            raise invalid_argument(f"the request body must not exceed {max_bytes} bytes")
     return bytes(body)

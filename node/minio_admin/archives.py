@@ -1,4 +1,4 @@
-"""`mc admin cluster iam export` and `import`: all identities in one archive."""
+"""Implements `mc admin cluster iam export` and `import`, which transfer all identities as one archive."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _ADDED = {
 
 
 async def export(call: Call) -> bytes:
-    """With all secrets: for whoever could give himself an access key of each user anyway."""
+    """Exports identities with their secrets. The caller must be allowed to create access keys for every user."""
     allowed = await call.identities("iam:ListUsers")
     allowed.need("iam:ListGroups")
     for user in allowed.directory.users:
@@ -33,16 +33,16 @@ async def import_archive(call: Call) -> None:
 async def import_archive_v2(call: Call) -> Any:
     found = await _import(call)
     added: dict[str, list[str]] = {}
-    for deed in found.deeds:
-        if deed.action in _ADDED:
-            kind, name = _ADDED[deed.action]
-            if deed.given[name] != deed.given.get("UserName") or kind == "users":
-                added.setdefault(kind, []).append(deed.given[name])
+    for step in found.steps:
+        if step.action in _ADDED:
+            kind, name = _ADDED[step.action]
+            if step.given[name] != step.given.get("UserName") or kind == "users":
+                added.setdefault(kind, []).append(step.given[name])
     return {"skipped": {}, "removed": {}, "added": added, "failed": {}}
 
 
 async def _import(call: Call) -> archive_import.ImportResult:
-    """What would be left out is named in the refusal: the protocol has no way to ask first."""
+    """Imports all or nothing. The protocol has no dry run, so the error lists what cannot be imported."""
     allowed = await call.identities("iam:ListUsers")
     return await archive_import.import_archive(
         allowed, call.body, root="", partial=False, dry_run=False

@@ -1,9 +1,10 @@
-"""How this protocol encrypts secrets in bodies: with a key that is derived from the secret key of who asks.
+"""Encrypts request and response bodies of the MinIO admin API with a key derived from the caller's secret key.
 
-    salt (32) | algorithm (1) | nonce (8) | fragments of 16 KiB, each with a tag of 16
+    salt (32) | algorithm (1) | nonce (8) | fragments of 16 KiB, each with a 16-byte tag
 
-The key is Argon2id's of the secret and the salt, or PBKDF2's. A fragment's nonce goes on with its number; fragment 0 is
-empty, is not sent, and its tag is authenticated with each of the others, behind a byte that marks the last one.
+The key is derived from the secret and the salt with Argon2id or PBKDF2. A fragment's nonce ends with its number.
+Fragment 0 is empty and is not sent. Its tag, preceded by a byte that marks the last fragment, is the associated
+data of all other fragments.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class DecryptionFailed(Exception):
 
 
 class BodyCipher:
-    """One at a time: a key takes 64 MiB of memory while it is derived."""
+    """Encrypts and decrypts bodies one at a time, because deriving a key takes 64 MiB of memory."""
 
     def __init__(self, cpu: Cpu, rng: Rng) -> None:
         self._cpu = cpu
@@ -52,7 +53,7 @@ class BodyCipher:
 
 
 def seal(secret: str, head: bytes, data: bytes) -> bytes:
-    """`head`: salt, algorithm and nonce."""
+    """Encrypts `data`. `head` contains the salt, algorithm and nonce."""
     cipher, first = _begin(secret, head)
     parts = [data[at : at + _FRAGMENT] for at in range(0, len(data), _FRAGMENT)] or [b""]
     return head + b"".join(
@@ -62,7 +63,7 @@ def seal(secret: str, head: bytes, data: bytes) -> bytes:
 
 
 def unseal(secret: str, data: bytes) -> bytes:
-    """Unopened, where that is not what `seal` gave."""
+    """Decrypts the output of `seal`. Raises DecryptionFailed."""
     head, rest, size = data[:_HEAD], data[_HEAD:], _FRAGMENT + _TAG
     if len(head) < _HEAD or head[_SALT] not in (_ARGON_AES, _ARGON_CHACHA, _PBKDF2_AES):
         raise DecryptionFailed
@@ -78,7 +79,7 @@ def unseal(secret: str, data: bytes) -> bytes:
 
 
 def _begin(secret: str, head: bytes) -> tuple[Cipher, bytes]:
-    """The cipher, and the tag of fragment 0."""
+    """Returns the cipher and the tag of fragment 0."""
     salt, algorithm = head[:_SALT], head[_SALT]
     if algorithm == _PBKDF2_AES:
         key = hashlib.pbkdf2_hmac("sha256", secret.encode(), salt, _ROUNDS, 32)

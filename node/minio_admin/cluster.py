@@ -1,4 +1,4 @@
-"""`mc admin info`, `heal`, `service` and `quota`: the cluster in the words of these clients."""
+"""Implements `mc admin info`, `heal`, `service` and `quota`: cluster status and control in MinIO's formats."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _ONLINE = "online"
 
 
 class _Quota(msgspec.Struct):
-    """`quota` is what `size` was called before."""
+    """A bucket quota. `quota` is the older name of `size`."""
 
     quota: int = 0
     size: int = 0
@@ -66,13 +66,13 @@ def _backend(status: models.Cluster) -> dict[str, Any]:
 
 
 def _uptime_s(node: models.Node, now_s: float) -> int:
-    """A node's incarnation is the time of its start in milliseconds."""
+    """Returns a node's uptime. Its incarnation is its start time in milliseconds."""
     is_running = node.state in ("up", "suspect") and node.incarnation > 0
     return max(0, int(now_s - node.incarnation / 1000)) if is_running else 0
 
 
 async def _totals(call: Call, buckets: list[str]) -> dict[str, Any]:
-    """The state of the nodes matters most when these cannot be counted, so that is no error of the call."""
+    """Returns usage totals. A failure is reported inline, because node status matters most in an outage."""
     try:
         found = await call.services.store.usage(buckets, deadline=call.deadline) if buckets else {}
     except Unavailable as error:
@@ -169,7 +169,7 @@ async def usage(call: Call) -> Any:
 
 
 async def healing(call: Call) -> Any:
-    """Repair goes on by itself: its drives and what it has done."""
+    """Returns the status of background repair and the drives being rebuilt."""
     call.check("admin:GetRepair")
     status = call.services.view.cluster()
     drives = [drive for node in status.nodes for drive in _drives(status, node)]
@@ -196,11 +196,12 @@ async def healing(call: Call) -> Any:
 
 
 async def service(call: Call) -> Any:
-    """Restarts every node, one after another; this one, which knows of the others, comes last."""
+    """Starts a rolling restart. This node coordinates it and therefore restarts last."""
     action = call.get("action")
     if action != "restart":
         raise Refused(
-            "NotImplemented", f"{action[:32]!r} is not served: `holdfast node stop` ends a node"
+            "NotImplemented",
+            f"the action {action[:32]!r} is not supported; use `holdfast node stop` to stop a node",
         )
     call.check("admin:RestartNode")
     status = call.services.view.cluster()
@@ -232,7 +233,7 @@ async def put_quota(call: Call) -> None:
     call.check("admin:SetBucketQuota")
     wanted = call.read(_Quota)
     if wanted.rate or wanted.requests:
-        raise Refused("NotImplemented", "a quota limits bytes here, not rates and requests")
+        raise Refused("NotImplemented", "quotas on bandwidth and request counts are not supported")
     size = wanted.size or wanted.quota
 
     def change(settings: dict[str, str]) -> None:

@@ -1,4 +1,4 @@
-"""Which requests are for MinIO's administration protocol. The rest of it is loaded when somebody needs it."""
+"""Recognizes requests for MinIO's administration API, so that the rest of the package can be loaded on demand."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from collections.abc import Awaitable, Callable
 from node.http.asgi import Receive, Scope, Send
 
 PREFIX = b"/minio/admin/v3/"
-# Its clients sign for no region, which clients of S3 never do: a bucket may be called "minio".
+# Admin clients sign with an empty region and S3 clients never do, so a bucket can still be named "minio".
 _SIGNED = b"//s3/aws4_request"
 
 
 class MinioAdminDispatcher:
-    """An ASGI application for the requests that `takes` says are its own. `inner` carries them out."""
+    """An ASGI application that passes the requests for which `takes` returns True to `inner`."""
 
     def __init__(self, inner: Callable[[Scope, Receive, Send], Awaitable[None]]) -> None:
         self._inner = inner

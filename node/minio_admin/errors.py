@@ -1,4 +1,4 @@
-"""What went wrong, by the codes that clients of this protocol compare."""
+"""Translates exceptions into the error codes that MinIO admin clients expect."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _DIRECTORY: tuple[tuple[tuple[type[iam.IamError], ...], str], ...] = (
     ((iam.MalformedPolicy,), "XMinioMalformedIAMPolicy"),
     ((iam.DirectoryError,), "XMinioAdminInvalidArgument"),
 )
-# Some clients look for these words.
+# Some clients match these messages.
 _MESSAGES = {
     "XMinioAdminNoSuchUser": "The specified user does not exist.",
     "XMinioAdminNoSuchGroup": "The specified group does not exist.",
@@ -38,7 +38,7 @@ _MESSAGES = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fault:
-    """`internal`: nobody foresaw it."""
+    """An error as the client sees it. `internal` marks an unexpected exception."""
 
     code: str
     status: int

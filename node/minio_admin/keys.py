@@ -1,4 +1,4 @@
-"""`mc admin accesskey` and `mc admin user svcacct`: access keys beside the one that has its user's name."""
+"""Implements `mc admin accesskey` and `mc admin user svcacct`: a user's additional access keys."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class _AddKeyRequest(msgspec.Struct, rename="camel"):
     secret_key: str = ""
     name: str = ""
     description: str = ""
-    comment: str = ""  # what a description was called before
+    comment: str = ""  # the older name of `description`
     expiration: datetime | None = None
 
 
@@ -45,7 +45,7 @@ def _policy(raw: msgspec.Raw) -> str:
 
 
 def _seconds(when: datetime | None) -> float:
-    """Both the year 1 and 1970 mean never."""
+    """Returns an expiration as a timestamp, or 0.0 for never (which clients send as the year 1 or 1970)."""
     return 0.0 if when is None else max(0.0, when.replace(tzinfo=when.tzinfo or UTC).timestamp())
 
 
@@ -53,7 +53,7 @@ def _calling_user(call: Call) -> str:
     if call.caller.principal.kind is not PrincipalKind.USER:
         raise Refused(
             "NotImplemented",
-            "the root and accounts get no access keys by this protocol: name a user to whom the key is to belong",
+            "this API cannot manage access keys of root or of an account; specify a user",
         )
     return call.caller.name
 
@@ -83,10 +83,10 @@ async def add(call: Call) -> Any:
 async def update(call: Call) -> None:
     wanted = call.read(_UpdateKeyRequest)
     if wanted.new_status and wanted.new_status not in _STATUS:
-        raise invalid_argument("a status is on or off")
+        raise invalid_argument("the status must be on or off")
     allowed, owner, _ = await _authorized_key(call, "iam:UpdateAccessKey")
     if wanted.new_secret_key or wanted.new_policy:
-        for action in ("iam:CreateAccessKey", "iam:DeleteAccessKey"):  # it is another one then
+        for action in ("iam:CreateAccessKey", "iam:DeleteAccessKey"):  # equivalent to a new key
             allowed.need(action, UserName=owner.name)
     change: dict[str, Any] = {
         "secret": wanted.new_secret_key,
@@ -115,7 +115,7 @@ async def remove(call: Call) -> None:
     await allowed.change(lambda directory: ops.remove_access_key(directory, key.id))
 
 
-# ---- what there is ----------------------------------------------------------------------------------
+# ---- queries ----
 def _key_of(directory: Directory, identifier: str) -> tuple[User, AccessKey]:
     found = directory.key_index.get(identifier)
     if found is None or found[0].name == identifier:
@@ -124,7 +124,7 @@ def _key_of(directory: Directory, identifier: str) -> tuple[User, AccessKey]:
 
 
 async def _authorized_key(call: Call, action: str) -> tuple[AuthorizedDirectory, User, AccessKey]:
-    """The key that is named, for somebody who may do that to its user. Whose it is, nobody else learns."""
+    """Authorizes `action` on the key's user and returns the key. A denial does not reveal who owns it."""
     identifier, given = call["accessKey"], {"UserName": ""}
 
     def of_its_user(there: Directory) -> str:
@@ -154,7 +154,7 @@ def _listed(user: User) -> list[dict[str, Any]]:
 
 
 async def list_keys(call: Call) -> Any:
-    """Of one user."""
+    """Lists the access keys of one user."""
     name = call.get("user") or _calling_user(call)
     allowed = await call.identities("iam:ListAccessKeys", UserName=name)
     user = allowed.directory.user_index.get(name)
@@ -164,7 +164,7 @@ async def list_keys(call: Call) -> Any:
 
 
 async def list_keys_bulk(call: Call) -> Any:
-    """Temporary credentials are in no list: no node keeps them."""
+    """Lists the access keys of several users. Temporary credentials are not stored, so they are never listed."""
     all_users = call.get("all") == "true"
     wanted = call.query.get("users", ())
     if not all_users and not wanted:
@@ -200,7 +200,7 @@ async def get_key(call: Call) -> Any:
 
 
 def _implied(allowed: AuthorizedDirectory, owner: User) -> str:
-    """All that its user may, in one document."""
+    """Returns all policies of the user and their groups, merged into one document."""
     directory = allowed.directory
     holders: tuple[Holder, ...] = (owner, *directory.groups_of.get(owner.name, ()))
     texts = [each.document for holder in holders for each in holder.inline]

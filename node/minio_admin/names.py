@@ -1,4 +1,4 @@
-"""Policies by the names that clients of this protocol know. Only one of ours is called otherwise there."""
+"""Translates built-in policy names between Holdfast and MinIO. Only one name differs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def to_minio(name: str) -> str:
 
 
 def joined(policies: Iterable[str]) -> str:
-    """As they are told of a user or a group."""
+    """Returns MinIO's names for the policies as a comma-separated list."""
     return ",".join(map(to_minio, policies))
 
 

@@ -1,4 +1,4 @@
-"""`mc admin policy`: documents in the language of these clients, and who has them."""
+"""Implements `mc admin policy`: policy documents in MinIO's dialect, and their attachments."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def to_stored(source: bytes) -> str:
 
 
 def text_of(policy: Policy) -> str:
-    """Returns the policy's document as these clients read it."""
+    """Returns the policy's document in MinIO's dialect."""
     return built_in_shown(policy.document) if policy.built_in else shown(policy.document)
 
 
@@ -71,7 +71,7 @@ async def put(call: Call) -> None:
     authorized = action(allowed.directory)
 
     def store(there: Directory) -> Directory:
-        if action(there) != authorized:  # another one came first
+        if action(there) != authorized:  # created or deleted concurrently
             raise PolicyExists(name)
         if name not in there.policy_index:
             return ops.add_policy(there, Policy(name=name, document=text, created_s=allowed.now_s))
@@ -88,9 +88,9 @@ async def remove(call: Call) -> None:
     await allowed.change(lambda directory: ops.remove_policy(directory, name))
 
 
-# ---- who has them -----------------------------------------------------------------------------------
+# ---- attachments ----
 async def replace(call: Call) -> None:
-    """The user or the group has these policies from now on, and no others."""
+    """Replaces all policies attached to a user or group."""
     kind = "Group" if call.get("isGroup") == "true" else "User"
     await _associate(call, kind, call["userOrGroup"], names.split(call.get("policyName")), None)
 
@@ -106,7 +106,7 @@ async def detach(call: Call) -> Any:
 async def _change(call: Call, *, attaches: bool) -> Any:
     wanted = call.read(_Association)
     if bool(wanted.user) == bool(wanted.group):
-        raise invalid_argument("name a user or a group, one of them")
+        raise invalid_argument("specify either a user or a group")
     kind = "User" if wanted.user else "Group"
     policies = names.split(",".join(wanted.policies))
     changed = await _associate(call, kind, wanted.user or wanted.group, policies, attaches)
@@ -123,7 +123,7 @@ async def _change(call: Call, *, attaches: bool) -> Any:
 async def _associate(
     call: Call, kind: str, name: str, policies: tuple[str, ...], attaches: bool | None
 ) -> tuple[str, ...]:
-    """Attaches the policies, or detaches them; None: attaches them and detaches all others. -> those that changed."""
+    """Attaches or detaches policies and returns those that changed. If `attaches` is None, replaces all of them."""
     given, holder = {f"{kind}Name": name}, {kind.lower(): name}
     allowed = await call.identities(f"iam:ListAttached{kind}Policies", given)
 
@@ -154,7 +154,7 @@ async def _associate(
 
 
 async def entities(call: Call) -> Any:
-    """Who has which policies: of the users, groups and policies that are named, or of all."""
+    """Lists the policy attachments of the given users, groups and policies, or all attachments."""
     allowed = await call.identities("iam:ListPolicies")
     directory = allowed.directory
     users, groups, policies = (

@@ -1,7 +1,7 @@
-"""`mc admin service restart`: every node ends and starts anew, one after another, so that the cluster goes on.
+"""Implements `mc admin service restart`: restarts the nodes one at a time, so that the cluster stays available.
 
-The protocol answers at once and its clients look on by themselves, so that is work in the background of one node. It
-restarts itself last; if it ends before, for whatever reason, the nodes that are left stay as they are.
+The protocol responds immediately and clients then poll, so one node runs the restart in the background. That node
+restarts last. If it stops earlier, the remaining nodes are not restarted.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any
 
 from node import limits
-from node.admin_api.models import Standing
+from node.admin_api.models import NodeReadiness
 from node.admin_api.ports import ClusterView
 from node.errors import CodedError, HoldfastError
 from node.runtime.ports import Clock
@@ -27,31 +27,29 @@ class RollingRestart:
         self.work: asyncio.Task[None] | None = None
 
     async def begin(self, names: tuple[str, ...], *, deadline: float) -> None:
-        """Of these nodes, in this order. CodedError where the cluster cannot spare the first one now."""
+        """Starts restarting the nodes in order. Raises CodedError if the first one cannot be stopped safely."""
         if self.work is not None and not self.work.done():
-            raise CodedError("OperationAborted", "the nodes are being restarted already")
-        # Who restarts a cluster of one node wants just that.
+            raise CodedError("OperationAborted", "a rolling restart is already in progress")
+        # A single-node cluster cannot stay available, so its restart is forced.
         before = await self._view.end_node(
             names[0], anew=True, force=len(names) == 1, deadline=deadline
         )
         self.work = asyncio.create_task(self._restart(names, before))
 
-    async def _restart(self, names: tuple[str, ...], before: Standing) -> None:
+    async def _restart(self, names: tuple[str, ...], before: NodeReadiness) -> None:
         for number, name in enumerate(names):
             try:
                 if number:
                     await self._until_repaired()
                     before = await self._end(name)
-                self._log.info("a node restarts", node=name)
+                self._log.info("node restarting", node=name)
                 await self._until_back(name, before.incarnation)
             except HoldfastError as error:
-                self._log.error(
-                    "the restart of all nodes has stopped", reason=str(error), left=names[number:]
-                )
+                self._log.error("rolling restart aborted", reason=str(error), left=names[number:])
                 return
 
-    async def _end(self, name: str) -> Standing:
-        """One that cannot be spared now may be in a while."""
+    async def _end(self, name: str) -> NodeReadiness:
+        """Restarts a node, retrying until it can be stopped safely."""
         end = self._clock.monotonic() + limits.NODE_RETURN_S
         while True:
             try:
@@ -62,17 +60,17 @@ class RollingRestart:
                 await self._wait(end)
 
     async def _until_back(self, name: str, incarnation: int) -> None:
-        """Until it takes writes again."""
+        """Waits until the node accepts writes again."""
         end = self._clock.monotonic() + limits.NODE_RETURN_S
         while True:
             await self._wait(end)
-            with suppress(HoldfastError):  # it is on its way
-                now = await self._view.standing(name, deadline=self._soon())
+            with suppress(HoldfastError):  # the node is still starting
+                now = await self._view.readiness(name, deadline=self._soon())
                 if now.incarnation != incarnation and now.takes_writes:
                     return
 
     async def _until_repaired(self) -> None:
-        """What was written while a node was away lacks its shards: the next must not go before they are there."""
+        """Waits until the writes that a node missed have been repaired, so that the next node can be stopped."""
         back = self._clock.monotonic()
         while True:
             await self._wait(back + limits.NODE_RETURN_S)
@@ -87,5 +85,5 @@ class RollingRestart:
 
     async def _wait(self, end: float) -> None:
         if self._clock.monotonic() >= end:
-            raise CodedError("OperationAborted", "a step took too long")
+            raise CodedError("OperationAborted", "a step of the rolling restart timed out")
         await self._clock.sleep(limits.NODE_LOOK_S)

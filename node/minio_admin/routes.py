@@ -1,4 +1,4 @@
-"""What this protocol has that clients ask for: one row for each method and path behind /minio/admin/v3/."""
+"""The routes of the MinIO admin API, by HTTP method and path below /minio/admin/v3/."""
 
 from __future__ import annotations
 

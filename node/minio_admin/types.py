@@ -1,4 +1,4 @@
-"""The layer's own values: a request that was understood, and a row of the table."""
+"""Types of the MinIO admin API: a parsed request, a route, and the services that handlers use."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import msgspec
 
 from iam.errors import AuthError
 from iam.model import AccessKey, Directory
-from node.admin_api.ports import Allowed as Judged
-from node.admin_api.ports import ClusterView, Judge, Store
+from node.admin_api.ports import AuthorizedDirectory as Judged
+from node.admin_api.ports import Authorizer, BucketAdmin, ClusterView
 from node.errors import CodedError
 from node.http.asgi import Scope
 from node.identity.callers import Caller
@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 
 class Refused(CodedError):
-    """A request that is refused; `code` is one that clients of this protocol know."""
+    """A rejected request. `code` is a MinIO error code."""
 
 
 def invalid_argument(message: str) -> Refused:
@@ -35,16 +35,20 @@ class Restarter(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Services:
-    store: Store
-    judge: Judge
+    get_store: Callable[[], BucketAdmin]  # raises Unavailable until the node is ready
+    judge: Authorizer
     view: ClusterView
     restarts: Restarter
     clock: Clock
     region: str
 
+    @property
+    def store(self) -> BucketAdmin:
+        return self.get_store()
+
 
 class AuthorizedDirectory:
-    """The identities, for somebody who may do a first thing to them; for each other one he is asked again."""
+    """The identities, available once one action has been authorized. Further actions are checked with `need`."""
 
     def __init__(self, judged: Judged) -> None:
         self._judged = judged
@@ -68,7 +72,7 @@ class AuthorizedDirectory:
 
 @dataclass(slots=True, kw_only=True)
 class Call:
-    """One request whose signature holds. `body` is in clear."""
+    """An authenticated request. `body` is already decrypted."""
 
     query: Mapping[str, tuple[str, ...]]
     body: bytes = field(repr=False)
@@ -87,11 +91,11 @@ class Call:
         return self.query.get(name, ("",))[0]
 
     def read(self, kind: type[T]) -> T:
-        """The body, which is JSON."""
+        """Decodes the JSON body."""
         try:
             return msgspec.json.decode(self.body, type=kind)
         except (msgspec.DecodeError, RecursionError) as error:
-            raise invalid_argument(f"the body is not what is expected here: {error}") from None
+            raise invalid_argument(f"the request body is not valid: {error}") from None
 
     async def identities(
         self,
@@ -99,14 +103,14 @@ class Call:
         given: Mapping[str, str] | None = None,
         **named: str,
     ) -> AuthorizedDirectory:
-        """AuthError("AccessDenied") where the caller may not do `action`. `given` may be filled by it."""
+        """Authorizes `action` and returns the identities. Raises AuthError. A callable `action` may update `given`."""
         judge, given = self.services.judge, named if given is None else given
         return AuthorizedDirectory(
             await judge.identities(self.scope, self.caller, action, given, deadline=self.deadline)
         )
 
     def check(self, action: str) -> None:
-        """The same for what concerns the cluster."""
+        """Raises AuthError unless the caller may perform a cluster-wide action."""
         if not self.services.judge.may(self.scope, self.caller, action):
             raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
 
@@ -120,9 +124,9 @@ Handler = Callable[[Call], Awaitable[Any]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Route:
-    """`encrypted_request`: the body is encrypted; `encrypted_response`: the answer is. `status`: what its clients wait for.
+    """One route of the API. `status` is the success status that clients expect.
 
-    The handler gives a value that becomes JSON, bytes that go as they are, or None.
+    The handler returns a value to encode as JSON, raw bytes, or None.
     """
 
     handler: Handler

@@ -1,4 +1,4 @@
-"""`mc admin user` and `mc admin group`. A user is also an access key of his name, as there."""
+"""Implements `mc admin user` and `mc admin group`. As in MinIO, a user's name is also an access key id."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _ENABLED = {"": True, "enabled": True, "disabled": False}
 
 class _NewUser(msgspec.Struct, rename="camel"):
     secret_key: str = ""
-    policy: str = ""  # names with commas between them
+    policy: str = ""  # comma-separated names
     status: str = ""
 
 
@@ -30,7 +30,7 @@ class _Members(msgspec.Struct):
 
 def _enabled(status: str) -> bool:
     if status not in _ENABLED:
-        raise invalid_argument("a status is enabled or disabled")
+        raise invalid_argument("the status must be enabled or disabled")
     return _ENABLED[status]
 
 
@@ -61,7 +61,7 @@ async def get_user(call: Call) -> Any:
 
 
 async def put(call: Call) -> None:
-    """A new user with his secret, or another secret, status or policy for one who is there."""
+    """Creates a user, or updates an existing user's secret, status or policies."""
     name, wanted = call["accessKey"], call.read(_NewUser)
     enabled = _enabled(wanted.status)
     allowed = await call.identities(
@@ -100,7 +100,7 @@ async def put(call: Call) -> None:
 
 
 async def remove(call: Call) -> None:
-    """With all his access keys."""
+    """Deletes a user and all their access keys."""
     name = call["accessKey"]
     allowed = await call.identities("iam:DeleteUser", UserName=name)
     await allowed.change(lambda directory: ops.remove_user(directory, name))
@@ -135,7 +135,7 @@ async def group(call: Call) -> Any:
 
 
 async def change_members(call: Call) -> None:
-    """Makes the group where it is not there, and removes it where none are named to be taken out."""
+    """Adds members, creating the group if necessary, or removes them. Removing no members deletes the group."""
     wanted = call.read(_Members)
     name, members = wanted.group, wanted.members or []
     if wanted.is_remove:
@@ -174,12 +174,10 @@ async def _remove_members(call: Call, name: str, members: list[str]) -> None:
 
 
 async def set_group_status(call: Call) -> None:
-    """Groups cannot be switched off; to switch one on that is there changes nothing."""
+    """Accepts "enabled" for an existing group. Groups cannot be disabled."""
     name, enabled = call["group"], _enabled(call["status"])
     allowed = await call.identities("iam:GetGroup", GroupName=name)
     if name not in allowed.directory.group_index:
         raise NoSuchGroup(name)
     if not enabled:
-        raise Refused(
-            "NotImplemented", "groups cannot be switched off here: detach their policies instead"
-        )
+        raise Refused("NotImplemented", "groups cannot be disabled; detach their policies instead")

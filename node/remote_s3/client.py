@@ -1,7 +1,7 @@
-"""Other S3 endpoints, which HOLDFAST_REPLICATION_TARGETS names with their credentials: signed requests, and what their
-failures mean.
+"""Sends signed requests to remote S3 targets and classifies their failures.
 
-So no secret lies in a document, and whoever may use an endpoint chooses among what the operator of the nodes has named.
+Targets and their credentials come from HOLDFAST_REPLICATION_TARGETS. Bucket configurations therefore contain no
+secrets, and users can choose only among the targets that the operator has defined.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ MAX_RESPONSE_BYTES = 64 * KIB
 PROBE_TIMEOUT_S = 15.0  # for the request that checks a target's credentials and region
 
 Pairs = Sequence[tuple[str, str]]
-# (method, url, headers, body, max_bytes=...) -> the answer; Unavailable where there is none.
+# Sends (method, url, headers, body, max_bytes=...) and returns the response. Raises Unavailable.
 Send = Callable[..., Awaitable[HttpResponse]]
 _CODE = re.compile(rb"<Code>([\w.]{1,80})</Code>")
 _MESSAGE = re.compile(rb"<Message>([^<\x00-\x1f]{1,300})</Message>")
@@ -65,18 +65,18 @@ _TARGET_ERRORS = _WRONG_REGION | {
 # A policy on one prefix, or one unusual header, causes these as well.
 _AMBIGUOUS_ERRORS = frozenset({"AccessDenied", "NotImplemented", "SignatureDoesNotMatch"})
 
-_TRANSIENT_STATUSES = frozenset({408, 429, 500, 502, 503, 504})  # SlowDown is one of them
+_TRANSIENT_STATUSES = frozenset({408, 429, 500, 502, 503, 504})  # includes SlowDown
 _ASPECTS = frozenset(Subresource)
 _NO_KEYS = (("max-keys", "0"),)
 # Every version of Holdfast refuses this query parameter by name, before it checks permissions. Other servers ignore it.
 _PROBE_PARAMETER = "holdfast"
 _REFUSAL = f"<Message>The query parameter {_PROBE_PARAMETER} implies".encode()
-_ADMIN = "/minio/admin/v3/"  # RustFS and Holdfast have it, too
+_ADMIN = "/minio/admin/v3/"  # also served by RustFS and Holdfast
 _EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 
 
 class AmbiguousRefusal(TargetFailed):
-    """A failure that may concern one request or all of them. RemoteBucket.check tells which."""
+    """A failure that may affect one request or the whole target. RemoteBucket.check determines which."""
 
 
 def refusal(answer: HttpResponse, query: Pairs = ()) -> TargetFailed | CodedError:
@@ -106,7 +106,7 @@ def _explanation(answer: HttpResponse, code: str) -> str:
 
 
 class _Upload:
-    """A streamed request body that tells a failure to read it from a failure of the connection."""
+    """A streamed request body that distinguishes a failure to read it from a connection failure."""
 
     def __init__(self, chunks: AsyncIterator[bytes]) -> None:
         self._chunks = chunks
@@ -125,7 +125,7 @@ class _Upload:
 
 @dataclass(frozen=True, slots=True)
 class RequestPolicy:
-    """Each request has a bound, is repeated, and counts for the breaker of the endpoint, as `row` of the jobs says."""
+    """Applies the timeout, retries and circuit breaker of the job policy `row` to each request."""
 
     guard: Guard
     row: str
@@ -141,17 +141,17 @@ class RequestPolicy:
                 "job", self.row, policy, target, attempt, deadline=now + policy.total_s
             )
         except TargetDown:
-            raise TargetDown(f"{self.name} does not answer; it is asked again in a while") from None
+            raise TargetDown(f"{self.name} is unresponsive and will be retried later") from None
         except DeadlineExceeded:
             raise TargetFailed(
-                f"{self.name} did not answer within {policy.attempt_s:.0f} s"
+                f"{self.name} did not respond within {policy.attempt_s:.0f} s"
             ) from None
         except TargetFailed as error:
             raise TargetFailed(f"{self.name} {error}") from None
 
 
 class RemoteBucket:
-    """A bucket there. A call raises TargetFailed where all would fail now, CodedError where this one is refused."""
+    """A bucket at a remote target. Raises TargetFailed if the target fails, CodedError if one request is rejected."""
 
     def __init__(
         self,
@@ -162,10 +162,10 @@ class RemoteBucket:
         request_policy: RequestPolicy | None = None,
         renewed: Callable[[RemoteTargetConfig], Awaitable[RemoteTargetConfig]] | None = None,
     ) -> None:
-        """`request_policy`: None where the caller guards a whole piece of work. `renewed`: returns current credentials."""
+        """`request_policy` is None if the caller applies its own timeouts. `renewed` returns current credentials."""
         self._renewed = renewed
         self._remote = remote
-        self._bucket = bucket  # "": the endpoint itself
+        self._bucket = bucket  # "" addresses the endpoint itself
         self._send = send
         self._clock = clock
         self._policy = request_policy
@@ -175,7 +175,7 @@ class RemoteBucket:
         _raise_if_target_error(await self._probe("GET", _NO_KEYS))
 
     async def keeps_ids(self) -> bool:
-        """Returns whether the server is a Holdfast, which keeps version ids and sorts a late version into place.
+        """Returns whether the server is Holdfast, which preserves version ids and orders late versions correctly.
 
         This works behind a proxy that replaces the Server header, and the key needs no permission for it.
         """
@@ -195,7 +195,7 @@ class RemoteBucket:
         return (await self.admin_request("get-bucket-quota")).body.startswith(b"{")
 
     async def _server(self) -> str:
-        """Returns the Server header, which a refusal has too."""
+        """Returns the Server header, which error responses also have."""
         return (await self._probe("HEAD", ())).headers.get("server", "")
 
     async def _probe(self, method: str, query: Pairs) -> HttpResponse:
@@ -204,7 +204,7 @@ class RemoteBucket:
             async with asyncio.timeout(PROBE_TIMEOUT_S):
                 return await self._request(method, path, query, {}, b"", MAX_RESPONSE_BYTES)
         except TimeoutError:
-            raise TargetFailed(f"did not answer within {PROBE_TIMEOUT_S:.0f} s") from None
+            raise TargetFailed(f"did not respond within {PROBE_TIMEOUT_S:.0f} s") from None
 
     async def call(
         self,
@@ -216,7 +216,7 @@ class RemoteBucket:
         size: int = 0,
         max_bytes: int = MAX_RESPONSE_BYTES,
     ) -> HttpResponse:
-        """`size`: of the body, in bytes. The header x-amz-content-sha256, if given, is signed as the body's digest."""
+        """Sends a request and raises unless it succeeds. An x-amz-content-sha256 header is signed as the digest."""
         answer = await self.ask(method, key, query, headers, body, size, max_bytes)
         # Completing an upload, or a copy, may fail after a status of 200. The body of a GET is data.
         failed_late = method != "GET" and _ERROR_DOCUMENT.match(answer.body)
@@ -238,7 +238,7 @@ class RemoteBucket:
         size: int = 0,
         max_bytes: int = MAX_RESPONSE_BYTES,
     ) -> HttpResponse:
-        """Any answer. TargetFailed where there is none; with patience also where it says to come again."""
+        """Sends a request and returns any response. With a request policy, transient errors raise TargetFailed."""
         parts = f"{self._bucket}/{key}".split("/") if key else [self._bucket]
         path = "/" + "/".join(_segment(part) for part in parts)
         given = dict(headers or {})
@@ -256,7 +256,7 @@ class RemoteBucket:
         return await self._policy.run(attempt, self._clock.monotonic())
 
     async def admin_request(self, what: str) -> HttpResponse:
-        """A question of MinIO's administration protocol about this bucket. TargetFailed where there is no answer."""
+        """Sends a MinIO admin API request about this bucket. Raises TargetFailed if there is no response."""
         query = (("bucket", self._bucket),)
         return await self._request(
             "GET", _ADMIN + what, query, {}, b"", MAX_RESPONSE_BYTES, region="", payload=_EMPTY_SHA256
@@ -313,7 +313,7 @@ class RemoteBucket:
 
 
 def _raise_if_target_error(probed: HttpResponse) -> None:
-    """A listing may be denied or not implemented at a target that accepts objects."""
+    """Raises TargetFailed for a target-wide error. A target that accepts objects may still refuse listings."""
     if probed.status in (200, 501):
         return
     error = refusal(probed)
@@ -322,11 +322,11 @@ def _raise_if_target_error(probed: HttpResponse) -> None:
 
 
 class UnknownEndpoint(TargetDown):
-    """This node does not know it; others may."""
+    """The target is not configured on this node, although it may be on others."""
 
 
 class Endpoints:
-    """All that this node knows, by the names that buckets and commands have for them."""
+    """The remote targets configured on this node, by name."""
 
     def __init__(
         self,
@@ -336,7 +336,7 @@ class Endpoints:
         clock: Clock,
         file: TargetFile | None = None,
     ) -> None:
-        """`file`: the file that `remotes` were read from, if any."""
+        """`file` is the file that `remotes` were read from, if any."""
         self._file = file
         self.names = frozenset(remotes)
         self._remotes = remotes
@@ -345,7 +345,7 @@ class Endpoints:
         self._clock = clock
 
     def bucket(self, name: str, bucket: str = "", *, row: str = "") -> RemoteBucket:
-        """UnknownEndpoint. `row`: how patient each request is; "": the caller guards his work himself."""
+        """Returns a bucket client. Raises UnknownEndpoint. `row` names the job policy for each request, if any."""
         remote = self._remotes.get(name)
         if remote is None:
             raise UnknownEndpoint(
@@ -357,5 +357,5 @@ class Endpoints:
 
 
 def _segment(part: str) -> str:
-    """Of a path. Nobody on the way may take "." and ".." for directories."""
+    """Encodes a path segment. "." and ".." are escaped, so that no proxy or client normalizes them."""
     return part.replace(".", "%2E") if part in (".", "..") else quote(part, safe="-_.~")

@@ -1,4 +1,4 @@
-"""How another endpoint is told what an object has beside its data: with the object, or later in its sub-resources."""
+"""Sends an object's metadata, tags, ACL and Object Lock state to a remote target, as headers or subresources."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 from urllib.parse import urlencode
-from xml.sax.saxutils import escape
 
 from node.errors import CodedError
 from node.model.cold import own_headers
@@ -17,12 +16,12 @@ from node.model.objects import Subresource
 from node.model.protection import Protection
 from node.protocol.record import Record
 from node.remote_s3.client import Pairs, RemoteBucket
+from node.xml_writer import EMPTY, Xml, element, fields
 
-Canned = Callable[
-    [str], str
-]  # the canned list that is nearest to one as it is kept (node.s3.authorization.acl)
+Canned = Callable[[str], str]  # maps a stored ACL to the closest canned ACL
 
-_NO_ACLS = frozenset({"AccessControlListNotSupported", "NotImplemented"})  # only policies apply
+# The target has ACLs disabled.
+_NO_ACLS = frozenset({"AccessControlListNotSupported", "NotImplemented"})
 
 
 def unexpired(protection: Protection, now_s: float) -> Protection:
@@ -33,7 +32,7 @@ def unexpired(protection: Protection, now_s: float) -> Protection:
 
 
 def headers_of(record: Record, protection: Protection) -> dict[str, str]:
-    """All but its list of grants: an endpoint without such lists would refuse the object."""
+    """Returns the headers for a PUT of the object. The ACL is omitted, because a target without ACLs rejects it."""
     found = {name: text_of(value) for name, value in own_headers(record).items()}
     found |= {f"x-amz-meta-{name}": text_of(value) for name, value in record.metadata.items()}
     if record.tags:
@@ -47,7 +46,7 @@ def headers_of(record: Record, protection: Protection) -> dict[str, str]:
 
 
 def digests(etag: str, checksums: Mapping[str, str]) -> dict[str, str]:
-    """What the other side holds the data against: its MD5, and a checksum where it has one."""
+    """Returns the headers with which the target verifies the data: its MD5 and, if present, a checksum."""
     found = {"content-md5": base64.b64encode(bytes.fromhex(etag)).decode()}
     for algorithm, value in list(checksums.items())[:1]:
         found[f"x-amz-checksum-{algorithm.lower()}"] = value
@@ -55,7 +54,7 @@ def digests(etag: str, checksums: Mapping[str, str]) -> dict[str, str]:
 
 
 class RemoteMetadata:
-    """One version there, which is told what it is to have. `version`: the query that names it."""
+    """Updates the subresources of one remote object version. `version` is the query that selects it."""
 
     def __init__(self, there: RemoteBucket, key: str, version: Pairs) -> None:
         self._bucket = there
@@ -65,20 +64,18 @@ class RemoteMetadata:
     async def tell(
         self, record: Record, protection: Protection, aspects: Collection[str], canned: Canned
     ) -> None:
-        """Again is harmless. CodedError where it is refused."""
+        """Writes the given subresources. Idempotent. Raises CodedError if the target rejects one."""
         if Subresource.TAGS in aspects:
             await self._tags(record.tags)
         if Subresource.RETENTION in aspects:
             await self._retention(protection)
         if Subresource.LEGAL_HOLD in aspects and protection.legal_hold is not None:
             status = "ON" if protection.legal_hold else "OFF"
-            await self._put(
-                Subresource.LEGAL_HOLD, f"<LegalHold><Status>{status}</Status></LegalHold>"
-            )
+            await self._put(Subresource.LEGAL_HOLD, fields(LegalHold=fields(Status=status)))
         if Subresource.ACL in aspects:
             try:
                 await self._put(
-                    Subresource.ACL, "", {"x-amz-acl": canned(record.system.get(ACL, ""))}
+                    Subresource.ACL, EMPTY, {"x-amz-acl": canned(record.system.get(ACL, ""))}
                 )
             except CodedError as error:
                 if error.code not in _NO_ACLS:
@@ -86,32 +83,28 @@ class RemoteMetadata:
 
     async def _tags(self, tags: Mapping[str, str]) -> None:
         """An empty set removes the tags without the permission that DeleteObjectTagging needs."""
-        listed = "".join(
-            f"<Tag><Key>{escape(name)}</Key><Value>{escape(value)}</Value></Tag>"
-            for name, value in tags.items()
-        )
-        await self._put(Subresource.TAGS, f"<Tagging><TagSet>{listed}</TagSet></Tagging>")
+        listed = [element("Tag", fields(Key=name, Value=value)) for name, value in tags.items()]
+        await self._put(Subresource.TAGS, fields(Tagging=fields(TagSet=listed)))
 
     async def _retention(self, protection: Protection) -> None:
-        until = ""
+        until = None
         if protection.mode is not None:
-            date = _date(protection.until_ns)
-            until = f"<Mode>{protection.mode}</Mode><RetainUntilDate>{date}</RetainUntilDate>"
-        document = f"<Retention>{until}</Retention>"
+            until = fields(Mode=protection.mode, RetainUntilDate=_date(protection.until_ns))
+        document = element("Retention", until)
         try:
             await self._put(Subresource.RETENTION, document)
         except CodedError as error:
-            if error.code not in ("AccessDenied", "InvalidRequest"):  # AWS's, MinIO's
+            if error.code not in ("AccessDenied", "InvalidRequest"):  # the codes of AWS and MinIO
                 raise
-            # One in GOVERNANCE mode was made weaker here, by somebody who might.
+            # An authorized user has weakened a GOVERNANCE retention locally.
             await self._put(
                 Subresource.RETENTION, document, {"x-amz-bypass-governance-retention": "true"}
             )
 
     async def _put(
-        self, aspect: Subresource, document: str, headers: Mapping[str, str] | None = None
+        self, aspect: Subresource, document: Xml, headers: Mapping[str, str] | None = None
     ) -> None:
-        data = document.encode()
+        data = document.encode("")
         digest = base64.b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
         await self._bucket.call(
             "PUT",
@@ -129,7 +122,7 @@ def _date(time_ns: int) -> str:
 
 
 def text_of(value: str) -> str:
-    """What a client meant: headers are read as Latin-1, whatever they are, and forms as UTF-8."""
+    """Returns the text that the client sent. Headers are stored decoded as Latin-1, and form fields as UTF-8."""
     try:
         return value.encode("latin-1").decode("utf-8")
     except UnicodeError:

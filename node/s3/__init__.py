@@ -1,0 +1,1 @@
+"""The S3 API: routing, admission control, authorization, operation handlers and wire formats."""

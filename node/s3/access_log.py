@@ -1,4 +1,4 @@
-"""One request as a line of an access log, in the format of AWS ("Amazon S3 server access log format")."""
+"""Formats a request as a line in the Amazon S3 server access log format."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def line_of(
     seconds: float,
     first_byte_s: float | None,
 ) -> str:
-    """`seconds`: from the first byte of the request to the last of the answer. What is not known is a dash."""
+    """Returns the log line, with "-" for unknown fields. `seconds` is the total time of request and response."""
     headers = request.headers
     began_s = request.services.clock.now() - seconds
     signature, auth = _KINDS.get(request.auth.auth.kind, ("-", "-")) if request.auth else ("-", "-")
@@ -59,13 +59,13 @@ def line_of(
         _word(request.query.get("versionId", "-")),
         request.services.host_id,
         signature,
-        "-",  # the cipher suite
+        "-",  # cipher suite
         auth,
         _word(headers.get("host", "-")),
-        "-",  # the version of TLS
-        "-",  # the access point
-        "-",  # whether an ACL was needed
-        "-",  # AWS's region that the request came from
+        "-",  # TLS version
+        "-",  # access point
+        "-",  # ACL required
+        "-",  # source region
     )
     return " ".join(fields)
 
@@ -81,7 +81,7 @@ def _requester(request: Request) -> str:
 
 
 def _operation(request: Request) -> str:
-    """REST.GET.OBJECT, REST.PUT.PART, REST.GET.VERSIONING, …"""
+    """Returns the operation field, such as REST.GET.OBJECT, REST.PUT.PART or REST.GET.VERSIONING."""
     row = request.operation
     if row is None:
         return "-"
@@ -111,7 +111,7 @@ def _object_size(request: Request, status: int, sent_bytes: int) -> str:
 
 
 def _word(text: str) -> str:
-    """One field: nothing that a client sends begins another one, or another line."""
+    """Sanitizes a field, so that client input cannot start another field or line."""
     return re.sub(r"[^\x21-\x7e]", "-", text) or "-"
 
 

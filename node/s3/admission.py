@@ -1,20 +1,18 @@
-"""Who may run now: permits by class of work, a short queue for bursts, and a quick 503 SlowDown for all others.
+"""Admission control for S3 requests: memory permits per traffic class, a short queue, and a fast 503 SlowDown.
 
-Theory of operation. Requests are of five classes (Traffic), each with a queue and a share of the memory for
-requests of its own, so a flood of one takes nothing from the others. A request takes as many bytes of its
-class as it may hold, and what leaves gives them to the next in the queue.
+Each of the five traffic classes has its own queue and share of the request memory, so overload in one does not
+affect the others. A request reserves the memory that it may need and releases it to the next one in the queue.
 
-A request that finds no room waits in the queue if it has a prospect. How soon it would have its turn follows from
-how many permits came free of late; of transfers, from how far those under way are and how fast they go, or could go at
-best where they have just begun. If that is longer than the class has patience, the request is refused: at once, or
-within STUCK_AFTER_S where nothing is known yet. So what is refused is refused quickly, and who waits gets a permit.
+A request that does not fit is queued only if it is likely to be admitted in time. The wait is estimated from the
+recent release rate or, for transfers, from the progress and speed of the running ones (the best possible speed if
+they have just started). If the estimate exceeds the class's limit, the request is rejected immediately, or within
+STUCK_AFTER_S if there is no data yet. Rejections are therefore fast, and queued requests are normally admitted.
 
-What a class has free it lends: to downloads, which then read ahead. They give it back as soon as a request
-of the class finds no permit.
+Unused memory is lent to downloads for read-ahead, and recalled as soon as a request of the class does not fit.
 
-A client that takes or sends next to nothing holds a permit all the same. While others of its class wait in the
-queue, clients are evicted whose own doing took SLOW_CLIENT_S and who moved less than MIN_CLIENT_BYTES_PER_S of it,
-the slowest first. With permits to spare nobody is evicted. Time that the node itself took counts for nothing.
+A very slow client still holds a permit. While requests are queued, clients that have been waited on for
+SLOW_CLIENT_S and have transferred less than MIN_CLIENT_BYTES_PER_S in that time are evicted, slowest first. Time
+spent in the node itself does not count against a client.
 """
 
 from __future__ import annotations
@@ -31,33 +29,31 @@ from node.guard.policy import S3_LANES, AdmissionClass
 from node.runtime.ports import Clock
 from node.s3.types import BodyKind, Operation
 
-BODY_COPIES = 3  # of a body that is taken or given in one piece: itself, its shards, on their way
-LIST_BYTES = 2 * limits.MIB  # a page of MAX_LIST_KEYS as several drives tell it
-LEND_AFTER_S = 1.0  # after a request needed lent memory, nothing is lent for so long
-NODE_BYTES_PER_S = 1 * limits.GIB  # no node moves more for all of its clients
+BODY_COPIES = 3  # copies of a small body in memory: the body, its shards, the send buffers
+LIST_BYTES = 2 * limits.MIB  # a page of MAX_LIST_KEYS from each of several drives
+LEND_AFTER_S = 1.0  # no memory is lent for this long after a recall
+NODE_BYTES_PER_S = 1 * limits.GIB  # upper limit of a node's total throughput
 T = TypeVar("T")
 
-_RATE_WINDOW_S = 1.0  # permits that came free are counted over the last one or two of these
+_RATE_WINDOW_S = 1.0  # the release rate is measured over one or two such windows
 _FOREVER_S = float("inf")
 
 
 class Traffic(StrEnum):
-    """Classes of work at the S3 port, as in node.guard.policy.S3_LANES."""
+    """The traffic classes of the S3 port, as in node.guard.policy.S3_LANES."""
 
-    READ = (
-        "read"  # answers of up to SMALL_BODY_BYTES, and everything asked about objects and buckets
-    )
-    WRITE = "write"  # bodies that travel with their commit, deletes, settings
+    READ = "read"  # responses up to SMALL_BODY_BYTES, and metadata reads
+    WRITE = "write"  # bodies sent with their commit, deletes, settings
     LIST = "list"
-    UPLOAD = "upload"  # longer bodies, and copies
-    DOWNLOAD = "download"  # longer answers
+    UPLOAD = "upload"  # larger request bodies, and copies
+    DOWNLOAD = "download"  # larger responses
 
 
 _TRANSFERS = frozenset({Traffic.UPLOAD, Traffic.DOWNLOAD})
 
 
 def classify(operation: Operation, body_bytes: int) -> tuple[Traffic, int]:
-    """The class of a request and what it may hold in memory. What a GET gives is known only when it is found."""
+    """Returns a request's traffic class and memory cost. A GET is reclassified once the object's size is known."""
     takes_data = operation.body is BodyKind.PAYLOAD
     if (takes_data and body_bytes > limits.MIB) or "x-amz-copy-source" in operation.headers:
         return Traffic.UPLOAD, limits.UPLOAD_BYTES
@@ -70,16 +66,16 @@ def classify(operation: Operation, body_bytes: int) -> tuple[Traffic, int]:
 
 class Observer(Protocol):
     def admission(self, traffic: str, state: str, delta: int) -> None:
-        """More or fewer requests of the class are in this state: running or waiting."""
+        """Adjusts the number of running or waiting requests of a class."""
         ...
 
     def refused(self, traffic: str) -> None:
-        """A request of the class found no permit."""
+        """Counts a rejected request."""
         ...
 
 
 class Permit:
-    """One request's permit, what it waited for its client, and what came of it. Also its MemoryCredit."""
+    """An admitted request's memory reservation and its client's transfer rate. Implements `MemoryCredit`."""
 
     __slots__ = (
         "_clock",
@@ -105,20 +101,20 @@ class Permit:
         self.task: asyncio.Task[object] = task
         self.evicted = False
         self.lent_bytes = 0
-        self.can_return = False  # all but a little of what it was lent, as soon as it is asked to
+        self.can_return = False  # nearly all borrowed memory can be returned on demand
         self._recall = _nothing_to_recall
         self.begin(queue, weight, size_bytes)
 
     def begin(self, queue: ClassQueue, weight: int, size_bytes: int) -> None:
         self.queue = queue
-        self.weight = weight  # bytes of the queue's that it has
+        self.weight = weight  # bytes reserved in the queue
         self.size_bytes = size_bytes
         self.began = self._clock.monotonic()
         self.waited_s = 0.0
         self.moved_bytes = 0
 
     async def watch(self, step: Awaitable[T], size: Callable[[T], int]) -> T:
-        """`step` waits for the client; `size` says how many bytes it moved."""
+        """Awaits `step`, which waits for the client, and records its time and the bytes that `size` reports."""
         self._since = self._clock.monotonic()
         try:
             result = await step
@@ -128,7 +124,7 @@ class Permit:
         self.moved_bytes += size(result)
         return result
 
-    # ---- memory that is lent ---------------------------------------------------------------------
+    # ---- borrowed memory ----
     def borrow(self, nbytes: int, recall: Callable[[], None]) -> bool:
         if not self.queue.try_lend(nbytes):
             return False
@@ -149,19 +145,19 @@ class Permit:
 
     @property
     def waits_since(self) -> float:
-        """For its client; now, when it does not."""
+        """When the current wait for the client began, or the current time if there is none."""
         return self._clock.monotonic() if self._since is None else self._since
 
     # ---- speed -----------------------------------------------------------------------------------
     def bytes_per_s(self) -> float | None:
-        """Bytes a second of the client's own time; None: it has not had much of it, or is not waited for now."""
+        """Returns the client's transfer rate, or None if it is not being waited on or has had too little time."""
         if self._since is None:
             return None
         waited_s = self.waited_s + self._clock.monotonic() - self._since
         return self.moved_bytes / waited_s if waited_s >= limits.SLOW_CLIENT_S else None
 
     def left_s(self, now: float) -> float:
-        """What the rest of its bytes will take if it goes on like this."""
+        """Returns the remaining transfer time at the current rate."""
         if not self.moved_bytes:
             return _FOREVER_S
         return self.left_bytes * (now - self.began) / self.moved_bytes
@@ -172,11 +168,11 @@ class Permit:
 
 
 def _nothing_to_recall() -> None:
-    """Nothing was lent."""
+    """The recall callback of a request that has borrowed nothing."""
 
 
 class ClassQueue:
-    """The permits of one class, and who waits in the queue for them."""
+    """The permits and the wait queue of one traffic class."""
 
     def __init__(
         self, traffic: Traffic, lane: AdmissionClass, memory_bytes: int, clock: Clock
@@ -187,18 +183,18 @@ class ClassQueue:
         self.permits = Bulkhead(f"{traffic} requests", capacity, lane.waiting)
         self.clients: set[Permit] = set()
         self._capacity = capacity
-        self._least = capacity // lane.most
+        self._least = capacity // lane.max_running
         self._clock = clock
         self._lends_from = 0.0
         self.freed = 0
-        # (when, permits freed until then), while all are taken
+        # Samples of (time, permits released so far), taken while the class is full.
         self._counts: list[tuple[float, int]] = []
 
     def weight_of(self, cost_bytes: int) -> int:
         return min(max(cost_bytes, self._least, 1), self._capacity)
 
     def try_enter(self, cost_bytes: int) -> int:
-        """-> the weight that was taken; 0: there is no room now."""
+        """Reserves memory without waiting. Returns the reserved weight, or 0 if the request does not fit."""
         weight = self.weight_of(cost_bytes)
         if self.permits.running + weight > self._capacity:
             self._recall(weight)
@@ -212,7 +208,7 @@ class ClassQueue:
         return self._clock.monotonic() >= self._lends_from and self.permits.try_enter(nbytes)
 
     def _recall(self, wanted: int) -> None:
-        """What was lent comes back until so much is free, from those first who wait longest for their client."""
+        """Recalls lent memory until `wanted` bytes are free, starting with the longest-stalled clients."""
         self._lends_from = self._clock.monotonic() + LEND_AFTER_S
         borrowers = [client for client in self.clients if client.can_return]
         for client in sorted(borrowers, key=lambda each: each.waits_since):
@@ -221,7 +217,7 @@ class ClassQueue:
             client.recall()
 
     def would_reject(self, weight: int) -> bool:
-        """Whether a request would be refused as soon as it asked."""
+        """Returns whether a request of this weight would be rejected immediately."""
         if self.permits.free >= weight and not self.permits.waiting:
             return False
         position = self.permits.waiting + 1
@@ -231,7 +227,7 @@ class ClassQueue:
         )
 
     async def wait(self, weight: int) -> None:
-        """A permit after a wait that has a prospect; else Shed."""
+        """Waits for a permit. Raises Shed if none is expected or obtained in time."""
         position = self.permits.waiting + 1
         given = self._being_evicted()
         given += self.evict(position - given)
@@ -242,7 +238,7 @@ class ClassQueue:
         timer: asyncio.TimerHandle
 
         def look_again() -> None:
-            # Of transfers it is known whose end each in the queue waits for; of others, whether it moves at all.
+            # For transfers, estimate this request's own wait. For other classes, check that the queue moves.
             ahead = position if self.traffic in _TRANSFERS else 1
             if not bound.expired() and self._estimated_wait_s(ahead) > self.wait_s:
                 bound.reschedule(loop.time())
@@ -259,15 +255,13 @@ class ClassQueue:
             async with bound:
                 await self.permits.enter(weight)
         except TimeoutError:
-            raise Shed("no permit came free in time") from None
+            raise Shed("timed out waiting for a permit") from None
         finally:
             timer.cancel()
 
-    # ---- how long it would take ------------------------------------------------------------------
+    # ---- wait estimates ----
     def _estimated_wait_s(self, position: int) -> float:
-        """When the request at this position in the queue would have its turn; as long as that is not known, the
-        soonest.
-        """
+        """Estimates the wait at a queue position. Without enough data, returns the shortest possible wait."""
         now = self._clock.monotonic()
         counts = self._counts
         if not counts or now - counts[-1][0] >= _RATE_WINDOW_S:
@@ -277,7 +271,7 @@ class ClassQueue:
         is_known = now - since >= limits.STUCK_AFTER_S
         if self.traffic in _TRANSFERS:
             if any(client.can_return for client in self.clients):
-                return 0.0  # what was lent is on its way back
+                return 0.0  # lent memory is being returned
             return self._ended_s(position, now) if is_known else self._soonest_s(position)
         if not is_known:
             return 0.0
@@ -285,12 +279,12 @@ class ClassQueue:
         return position * (now - since) / freed if freed else _FOREVER_S
 
     def _ended_s(self, position: int, now: float) -> float:
-        """When so many of the transfers under way will be over, by their pace so far."""
+        """Estimates when `position` running transfers will have finished, at their rates so far."""
         left = sorted(client.left_s(now) for client in self.clients)
         return left[position - 1] if position <= len(left) else _FOREVER_S
 
     def _soonest_s(self, position: int) -> float:
-        """The same if all go at the same pace, and the node is as fast as nodes get."""
+        """Estimates the same if all transfers share the highest possible node throughput equally."""
         left = sorted(client.left_bytes for client in self.clients)
         if not left:
             return 0.0
@@ -298,7 +292,7 @@ class ClassQueue:
 
     # ---- clients -----------------------------------------------------------------------------------
     def slow(self) -> list[Permit]:
-        """Those who would be evicted, the slowest first."""
+        """Returns the clients that are slow enough to be evicted, slowest first."""
         rates = [(client.bytes_per_s(), client) for client in self.clients]
         slow = [
             (rate, client.began, number, client)
@@ -308,11 +302,11 @@ class ClassQueue:
         return [client for *_, client in sorted(slow)]
 
     def _being_evicted(self) -> int:
-        """Clients that were told to go, and still have their permits."""
+        """Returns the number of evicted clients that still hold their permits."""
         return sum(client.evicted for client in self.clients)
 
     def evict(self, wanted: int) -> int:
-        """So many more slow clients are to give up their permits, if there are any; -> how many do."""
+        """Evicts up to `wanted` slow clients and returns their number."""
         slow = self.slow()[: max(wanted, 0)]
         for client in slow:
             client.evicted = True
@@ -321,7 +315,7 @@ class ClassQueue:
 
 
 class Admission:
-    """All queues of a node's S3 port."""
+    """Admission control for a node's S3 port, with one queue per traffic class."""
 
     def __init__(
         self,
@@ -330,7 +324,7 @@ class Admission:
         memory_bytes: int,
         lanes: Mapping[str, AdmissionClass] = S3_LANES,
     ) -> None:
-        """`memory_bytes`: what requests may hold together."""
+        """`memory_bytes` is the memory available to all requests together."""
         self._clock = clock
         self._observer = observer
         self.queues = {
@@ -339,18 +333,18 @@ class Admission:
 
     @property
     def waiting(self) -> int:
-        """Requests that wait in the queue."""
+        """The number of queued requests."""
         return sum(queue.permits.waiting for queue in self.queues.values())
 
     @property
     def slow_clients(self) -> int:
-        """Requests whose clients would be evicted for others."""
+        """The number of clients that are slow enough to be evicted."""
         return sum(len(queue.slow()) for queue in self.queues.values())
 
     async def enter(self, traffic: Traffic, cost_bytes: int, size_bytes: int) -> Permit:
-        """A permit for the request that runs in this task; Shed when none is to be had in time.
+        """Returns a permit for the request in the current task. Raises Shed if none is available in time.
 
-        `cost_bytes`: what it may hold in memory; `size_bytes`: what its client sends or takes.
+        `cost_bytes` is the memory that it may need, and `size_bytes` the amount that its client transfers.
         """
         queue = self.queues[traffic]
         weight = queue.try_enter(cost_bytes) or await self._wait(queue, cost_bytes)
@@ -360,19 +354,19 @@ class Admission:
         return client
 
     def would_reject(self, traffic: Traffic, cost_bytes: int) -> bool:
-        """Whether `enter` would refuse the request at once."""
+        """Returns whether `enter` would reject the request immediately."""
         queue = self.queues[traffic]
         return queue.would_reject(queue.weight_of(cost_bytes))
 
     def refusal(self, traffic: Traffic) -> Shed:
-        """For a request that was hopeless."""
+        """Counts an early rejection and returns its error."""
         self._observer.refused(traffic)
-        return Shed(f"no permit for {traffic} requests is in prospect")
+        return Shed(f"no permit for {traffic} requests is expected in time")
 
     async def move(
         self, client: Permit, traffic: Traffic, cost_bytes: int, size_bytes: int
     ) -> None:
-        """The request turns out to be of another class. It keeps its permit until it has one there."""
+        """Moves a request to another class. It keeps its old permit until it has the new one."""
         queue = self.queues[traffic]
         weight = queue.try_enter(cost_bytes) or await self._wait(queue, cost_bytes)
         self._observer.admission(traffic, "running", 1)

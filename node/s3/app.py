@@ -1,8 +1,8 @@
-"""The ASGI application of the S3 port: health and metrics by FastAPI, S3 itself raw.
+"""The ASGI application of the S3 port. FastAPI serves health checks and metrics; S3 requests bypass it.
 
-The S3 pipeline is mounted at "/" of the FastAPI application, and requests for it are handed over before
-the router: Starlette matches decoded paths by regular expressions, which lose keys with line breaks,
-and costs more than the rest of a small request.
+The S3 pipeline is mounted at "/", but its requests are dispatched before FastAPI's router. The router matches
+decoded paths with regular expressions, which fail on keys with line breaks and cost more than the rest of a small
+request.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from node.guard.guard import Guard
 from node.guard.memory import divide
 from node.guard.policy import S3_OPERATIONS
 from node.http.asgi import Receive, Scope, Send
-from node.objects.api import ObjectStore
+from node.objects.store import ObjectStore
 from node.observe.recent import Ring, TracedRequest
 from node.runtime.ports import Clock, Rng
 from node.s3.authorization.access import Access
@@ -66,26 +66,26 @@ class Settings(Protocol):
 
 
 class OtherApi(Protocol):
-    """Another API on the same port (node.iam_api, node.minio_admin): at the root, or below /minio/."""
+    """Another API on the S3 port: node.iam_api at the root path, or node.minio_admin below /minio/."""
 
     def takes(self, scope: Scope) -> bool: ...
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None: ...
 
 
 class S3App(FastAPI):
-    """FastAPI for its own few paths; everything else goes to `pipeline` untouched."""
+    """Serves the health and metrics paths with FastAPI, and passes everything else to `pipeline`."""
 
     pipeline: S3Pipeline
     services: Services
-    inside: LocalS3Client  # for the other API layers of this node
+    inside: LocalS3Client  # for the console and the admin APIs
     query: OtherApi | None = None
     madmin: OtherApi | None = None
     own_paths: frozenset[str]
-    relay: OtherApi | None = None  # has the node's own process answer for its pages
+    relay: OtherApi | None = None  # forwards health and metrics requests to the main process
     domains: tuple[str, ...]
 
     def refuses(self, scope: Scope) -> bool:
-        return self.pipeline.refuses(scope)  # uploads: no page of ours takes any
+        return self.pipeline.refuses(scope)  # only S3 accepts uploads
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http" and not (
@@ -103,9 +103,9 @@ class S3App(FastAPI):
             await super().__call__(scope, receive, send)
 
     def _is_own(self, scope: Scope) -> bool:
-        """Whether a request to one of `own_paths` is for our page.
+        """Returns whether a request to one of `own_paths` is for health or metrics.
 
-        Buckets of the same names are for those who sign, and for changes.
+        Signed requests and writes address the bucket of the same name instead.
         """
         return scope["method"] in _READS and not _is_signed(scope) and not self._names_bucket(scope)
 
@@ -116,7 +116,7 @@ class S3App(FastAPI):
 
 
 def _is_signed(scope: Scope) -> bool:
-    """Whether it claims a signature of AWS's. What monitoring systems log in with is none."""
+    """Returns whether the request has an AWS signature. The credentials of monitoring systems do not count."""
     query = scope["query_string"]
     return (
         b"X-Amz-" in query
@@ -129,8 +129,8 @@ def _is_signed(scope: Scope) -> bool:
 
 
 def create_app(
-    store: ObjectStore,
-    identity: Identity,
+    store: Callable[[], ObjectStore],
+    identity: Callable[[], Identity],
     metrics: Metrics,
     clock: Clock,
     rng: Rng,
@@ -142,9 +142,9 @@ def create_app(
     trace: Ring[TracedRequest] | None = None,
     request_bytes: int | None = None,
 ) -> S3App:
-    """The whole S3 port of one node. `trace`: gets each request that has ended.
+    """Creates the application for a node's S3 port. Each finished request is added to `trace`.
 
-    `request_bytes`: what requests may hold of the memory limit, where other processes of the node serve some.
+    `request_bytes` is this process's share of the request memory, if the node has several processes.
     """
     missing, unknown = policy_names() - S3_OPERATIONS.keys(), S3_OPERATIONS.keys() - policy_names()
     assert not missing and not unknown, f"S3_OPERATIONS: missing {missing}, unknown {unknown}"
@@ -152,7 +152,7 @@ def create_app(
     app = S3App(title="Holdfast S3", docs_url=None, redoc_url=None, openapi_url=None)
     _add_health(app, health)
 
-    # The other two are where MinIO has them, and what is configured by its clients.
+    # The /minio/ paths keep existing MinIO scrape configurations working.
     @app.get("/metrics")
     @app.get("/minio/v2/metrics/cluster")
     @app.get("/minio/v2/metrics/node")
@@ -160,9 +160,9 @@ def create_app(
         return Response(metrics.render(), media_type=METRICS_TYPE)
 
     services = Services(
-        store=store,
-        identity=identity,
-        access=Access(store, identity),
+        get_store=store,
+        get_identity=identity,
+        make_access=Access,
         forms=Bulkhead("forms", limits.FORMS_AT_ONCE, limits.FORMS_WAITING),
         clock=clock,
         rng=rng,
@@ -209,7 +209,7 @@ def _add_health(app: FastAPI, health: Health) -> None:
     async def ready_write() -> JSONResponse:
         return answer(health.ready_write())
 
-    # By hand: a parameter of its own would load half of the framework's validation at each start.
+    # Parsed manually: a declared parameter would load much of FastAPI's validation code at startup.
     async def cluster(request: Request) -> JSONResponse:
         maintenance = request.query_params.get("maintenance", "").lower() not in _NO
         return answer(health.cluster(maintenance), 412 if maintenance else 503)

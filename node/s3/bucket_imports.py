@@ -23,7 +23,7 @@ from node.model.bucket_import import ImportOptions
 from node.model.buckets import NO_SETTINGS, BucketInfo, Quota
 from node.model.encryption import DEFAULT_ENCRYPTION
 from node.model.protection import OBJECT_LOCK
-from node.objects.api import ObjectStore
+from node.objects.store import ObjectStore
 from node.s3 import foreign_settings as foreign
 from node.s3.foreign_settings import Loss, Setting
 
@@ -42,19 +42,19 @@ _SETTINGS = (
 )
 _QUOTA, _REPLICATION, _TARGETS = "quota.json", "replication.xml", "bucket-targets.json"
 _KNOWN = frozenset({name for name, *_ in _SETTINGS} | {_QUOTA, _REPLICATION, _TARGETS})
-_OF_OBJECTS = "bucket-acl.json"  # RustFS writes one for each bucket, also where nothing is set
+_OF_OBJECTS = "bucket-acl.json"  # RustFS writes one for every bucket, even if no ACL is set
 _LOST_SHOWN = 20  # in the error; a dry run returns all
 
 
 class _Quota(msgspec.Struct):
-    quota: int | None = 0  # RustFS: there is none
+    quota: int | None = 0  # RustFS writes null for no quota
     size: int = 0
     rate: int = 0
     requests: int = 0
 
 
 class DraftStore:
-    """The store as it is, but for changes of buckets, which stay in here."""
+    """Wraps the object store and keeps all bucket changes in memory."""
 
     def __init__(self, store: ObjectStore) -> None:
         self._store = store
@@ -64,7 +64,7 @@ class DraftStore:
         return getattr(self._store, name)
 
     def log_access(self, bucket: str, line: object) -> None:
-        """Nobody has changed anything yet."""
+        """Logs nothing, because a draft changes nothing."""
 
     async def head_bucket(self, bucket: str, *, deadline: float) -> BucketInfo:
         if bucket not in self.buckets:
@@ -99,14 +99,14 @@ class DraftStore:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ImportResult:
-    """What was done, or would be, and what has no counterpart here."""
+    """The settings that were imported (or would be, in a dry run), and those that Holdfast cannot import."""
 
     done: tuple[str, ...]
     lost: tuple[str, ...]
 
 
 def settings_in(archive: bytes) -> dict[str, dict[str, str]]:
-    """The texts of each bucket by the names of their files. InvalidArchive."""
+    """Returns each bucket's files in the archive, by name. Raises InvalidArchive."""
     found: dict[str, dict[str, str]] = {}
     for path, text in unpack(archive).items():
         *_, bucket, name = ("", *path.split("/"))
@@ -115,16 +115,16 @@ def settings_in(archive: bytes) -> dict[str, dict[str, str]]:
     found = {bucket: files for bucket, files in found.items() if files.keys() & _KNOWN}
     if not found:
         raise InvalidArchive(
-            "the archive has no settings of buckets; `mc admin cluster bucket export` writes them"
+            "the archive contains no bucket settings; create it with `mc admin cluster bucket export`"
         )
     return dict(sorted(found.items()))
 
 
 def _ambiguous_buckets(buckets: Mapping[str, Mapping[str, str]]) -> set[str]:
-    """Returns the buckets of which the archive does not reveal whether they have versioning and object lock.
+    """Returns the buckets whose versioning and Object Lock state the archive does not reveal.
 
-    Some MinIO releases export both as enabled for every bucket, whatever is set. Their archives look like those of a
-    server on which every bucket is locked. A default retention or suspended versioning is always genuine.
+    Some MinIO releases export both as enabled for every bucket, whatever is set. Their archives look like those of
+    a server on which every bucket is locked. A default retention or suspended versioning is always genuine.
     """
     if not all(_LOCK in files for files in buckets.values()):
         return set()
@@ -145,18 +145,20 @@ def _has(text: str, path: str) -> bool:
 
 
 def quota_in(files: Mapping[str, str]) -> Quota:
-    """CodedError for what a quota cannot limit here."""
+    """Returns the bucket's quota. Raises CodedError if it is malformed or unsupported."""
     try:
         quota = msgspec.json.decode(files.get(_QUOTA, "{}"), type=_Quota)
     except msgspec.DecodeError as error:
-        raise CodedError("InvalidArchive", f"it is not as MinIO writes it: {error}") from None
+        raise CodedError("InvalidArchive", f"the file is not in MinIO's format: {error}") from None
     if quota.rate or quota.requests:
-        raise CodedError("NotImplemented", "a quota limits bytes here, not rates and requests")
+        raise CodedError(
+            "NotImplemented", "quotas on bandwidth and request counts are not supported"
+        )
     return Quota(size_bytes=quota.size or quota.quota or 0)
 
 
 class BucketClient(Protocol):
-    """Buckets by S3's own operations (node.s3.local_client)."""
+    """The bucket operations of node.s3.local_client that an import uses."""
 
     async def create_bucket(
         self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
@@ -174,7 +176,7 @@ class BucketClient(Protocol):
 
 
 class BucketImporter:
-    """An import that is applied to drafts. `client` operate on `draft`."""
+    """Stages an import in a DraftStore and then commits it. `client` must operate on `draft`."""
 
     def __init__(
         self,
@@ -197,7 +199,7 @@ class BucketImporter:
         self.lost: list[str] = []
 
     async def stage(self, archive: bytes) -> None:
-        """Raises InvalidArchive, and AuthError if the caller may not do what the archive asks for."""
+        """Applies the archive to the draft. Raises InvalidArchive, or AuthError if a permission is missing."""
         buckets = settings_in(archive)
         ambiguous = set() if self._options.all_locked else _ambiguous_buckets(buckets)
         for bucket, files in buckets.items():
@@ -218,7 +220,7 @@ class BucketImporter:
             self.done.append(f"bucket {bucket}")
 
     def _without_lock(self, bucket: str, files: Mapping[str, str]) -> dict[str, str]:
-        """Enabling object lock cannot be undone, so it is not done on a guess."""
+        """Drops the ambiguous files. Enabling Object Lock cannot be undone, so it is not done on a guess."""
         if _is_suspended(files):
             return {name: text for name, text in files.items() if name != _LOCK}
         if OBJECT_LOCK not in self._draft.buckets[bucket].settings:
@@ -237,16 +239,18 @@ class BucketImporter:
                 await self._take(f"{title} of {bucket}", bucket, work)
             else:
                 self.lost.append(
-                    f"{title} of {bucket}: {name} is empty, as a failed export leaves it"
+                    f"{title} of {bucket}: {name} is empty; the export probably failed"
                 )
         await self._take(f"quota of {bucket}", bucket, self._limit(bucket, files))
         self.lost += [
-            f"{name} of {bucket}, which is of a version that Holdfast does not know"
+            f"{name} of {bucket}: Holdfast does not recognize this file"
             for name in files
             if name not in _KNOWN and name != _OF_OBJECTS
         ]
         if _REPLICATION in files:
-            self.lost.append(f"replication of {bucket}: its targets are settings of the nodes here")
+            self.lost.append(
+                f"replication of {bucket}: configure it again, with targets from HOLDFAST_REPLICATION_TARGETS"
+            )
 
     async def _take(self, what: str, bucket: str, work: Awaitable[list[Loss]]) -> None:
         settings = self._draft.buckets[bucket].settings
@@ -297,7 +301,7 @@ class BucketImporter:
         return []
 
     async def commit(self, store: ObjectStore) -> None:
-        """Creates the master keys, then makes one change to each bucket. Raises CodedError if something is lost."""
+        """Creates the master keys, then updates each bucket once. Raises CodedError if settings would be lost."""
         if self.lost and not self._options.partial:
             more = len(self.lost[_LOST_SHOWN:])
             rest = f"; and {more:,} more, which a dry run lists" if more else ""

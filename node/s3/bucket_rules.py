@@ -1,4 +1,4 @@
-"""What a bucket says about access, read from its settings."""
+"""A bucket's access rules, parsed from its settings."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ ENFORCED, PREFERRED, WRITER = "BucketOwnerEnforced", "BucketOwnerPreferred", "Ob
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BucketRules:
-    """What one generation of a bucket's document says about access."""
+    """The owner, ACL, policy, CORS rules and Block Public Access flags of one generation of a bucket."""
 
     generation: int = 0
     owner: str = ""
@@ -21,7 +21,7 @@ class BucketRules:
     policy: CompiledPolicy | None = None
     policy_is_public: bool = False
     cors_rules: tuple[cors.Rule, ...] = ()
-    blocked: frozenset[str] = frozenset()  # what the public access block has as true
+    blocked: frozenset[str] = frozenset()  # the enabled Block Public Access flags
     requester_pays: bool = False
 
     @property

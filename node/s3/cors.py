@@ -1,6 +1,6 @@
-"""Cross-origin requests: what a bucket's CORS rules let pages of other sites do.
+"""Parses and evaluates a bucket's cross-origin resource sharing (CORS) rules.
 
-The first rule that fits the origin, the method and all requested headers decides, as S3 has it.
+As in S3, the first rule that matches the origin, the method and all requested headers applies.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from node.errors import CodedError
 from node.s3.messages import documents, grammar
 from node.s3.messages.codec import Headers, text_header
 
-# In a presigned URL, under its signature: the origin whose pages may use it. Who signs a URL lets them in, whatever
-# the rules of the bucket say; the console does so for its own.
+# A signed query parameter of a presigned URL. It allows one origin to use the URL regardless of the bucket's CORS
+# rules. The console uses it for its own origin.
 ORIGIN = "X-Holdfast-Origin"
 
 METHODS = ("GET", "PUT", "POST", "DELETE", "HEAD")
@@ -27,7 +27,7 @@ GRAMMAR = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """One CORSRule. Patterns have at most one star; those of headers are in lower case."""
+    """One CORSRule. A pattern has at most one wildcard; header patterns are in lower case."""
 
     origins: tuple[str, ...]
     methods: tuple[str, ...]
@@ -36,7 +36,7 @@ class Rule:
     max_age_s: str
 
     def headers_for(self, origin: str, requested: Iterable[str]) -> Headers:
-        """What a browser is told where the rule fits."""
+        """Returns the response headers for a request that matches this rule."""
         anyone = "*" in self.origins
         found = [
             text_header(b"Access-Control-Allow-Origin", "*" if anyone else origin),
@@ -60,12 +60,12 @@ PRESIGNED_RULE = Rule(
 
 
 def is_presigned_origin(query: Mapping[str, str], origin: str | None) -> bool:
-    """Whether the request's URL says so. What it says counts only where its signature holds."""
+    """Returns whether a presigned URL allows this origin. The signature must be verified separately."""
     return bool(origin) and query.get(ORIGIN) == origin and "X-Amz-Signature" in query
 
 
 def rules_of(document: Element) -> tuple[Rule, ...]:
-    """The rules of a checked CORSConfiguration. InvalidRequest, MalformedXML."""
+    """Returns the rules of a CORSConfiguration that matches GRAMMAR. Raises InvalidRequest or MalformedXML."""
     found = tuple(_rule(element) for element in documents.children(document, "CORSRule"))
     if len(found) > MAX_RULES:
         raise CodedError("InvalidRequest", f"There cannot be more than {MAX_RULES} CORS rules")
@@ -89,7 +89,7 @@ def _rule(element: Element) -> Rule:
             )
     age = grammar.text(element, "MaxAgeSeconds").strip()
     if age and not (age.isascii() and age.isdigit() and len(age) < 10):
-        raise documents.malformed("MaxAgeSeconds is not a number of seconds")
+        raise documents.malformed("MaxAgeSeconds must be a non-negative integer")
     return Rule(
         origins=tuple(origins),
         methods=tuple(methods),
@@ -100,7 +100,7 @@ def _rule(element: Element) -> Rule:
 
 
 def requested_headers(headers: Mapping[str, str]) -> list[str]:
-    """The names in Access-Control-Request-Headers."""
+    """Returns the names in Access-Control-Request-Headers."""
     text = headers.get("access-control-request-headers", "")
     return [name for item in text.split(",") if (name := item.strip())]
 

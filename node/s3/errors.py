@@ -1,7 +1,7 @@
-"""S3 error codes: their statuses, their messages, and how every exception becomes one of them.
+"""Translates exceptions into S3 error codes, HTTP statuses and error documents.
 
-Source: "Error responses" in the Amazon S3 API reference. A refusal (403), a state the client met (4xx)
-and a cluster that cannot answer now (503) never share a code.
+Source: "Error responses" in the Amazon S3 API reference. Access denials (403), other client errors (4xx) and
+temporary unavailability (503) never share a code.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from iam.errors import AuthError
 from node import errors as node_errors
 from node.http.asgi import Headers
-from node.s3.messages.codec import XML_DECLARATION, escape_told
+from node.xml_writer import element, fields, legal
 
 _SERVER = (b"Server", b"Holdfast")
 _XML = (b"Content-Type", b"application/xml")
@@ -84,29 +84,27 @@ _UNAVAILABLE: tuple[tuple[type[node_errors.Unavailable], str, str], ...] = (
     (
         node_errors.LockContended,
         "SlowDown",
-        "The key is being written by others; please reduce your request rate.",
+        "Other requests are writing this key. Please reduce your request rate.",
     ),
     (
         node_errors.OutcomeUnknown,
         "ServiceUnavailable",
-        "The write was sent, but its outcome could not be learned in time: it may be visible or not. "
-        "Please retry.",
+        "The write timed out and may or may not have been applied. Please retry.",
     ),
     (
         node_errors.QuorumLost,
         "ServiceUnavailable",
-        "Too few drives can be reached for this operation now. Nothing was acknowledged. "
-        "Please retry.",
+        "Too few drives are reachable for this operation. Nothing was acknowledged. Please retry.",
     ),
     (
         node_errors.DeadlineExceeded,
         "ServiceUnavailable",
-        "The operation did not end within its time. Please retry.",
+        "The operation timed out. Please retry.",
     ),
     (
         node_errors.Unavailable,
         "ServiceUnavailable",
-        "The service cannot answer this request now. Please retry.",
+        "The service is temporarily unavailable. Please retry.",
     ),
 )
 
@@ -120,11 +118,11 @@ class Fault:
     message: str
     details: Mapping[str, str] = field(default_factory=dict)
     retry_after_s: int = 0
-    internal: bool = False  # an exception nobody foresaw: log it with its trace
-    reason: str = ""  # for the log: more than a client is told
+    internal: bool = False  # an unexpected exception, logged with its traceback
+    reason: str = ""  # logged, but not sent to the client
 
 
-# Elements of the document that clients read, for what errors carry under names of ours.
+# Maps internal names of error details to S3's element names.
 _ELEMENTS = {
     "bucket": "BucketName",
     "key": "Key",
@@ -133,17 +131,17 @@ _ELEMENTS = {
     "upload": "UploadId",
 }
 
-# Not 503: clients repeat that by themselves for a long time, and it would not help here.
+# Not 503, because clients would retry it for a long time without success.
 _FULL = Fault(
     code="StorageFull",
     status=507,
-    message="Too many drives are full to store this. It was not acknowledged. Reads and deletes go on: delete "
-    "something, or add drives.",
+    message="Too many drives are full, so the write was not acknowledged. Reads and deletes still "
+    "work. Delete data or add a pool.",
 )
 
 
 def status_of(code: str) -> int:
-    """HTTP status of an S3 code; a code the table lacks is a client's fault (400)."""
+    """Returns the HTTP status of an S3 error code, or 400 for an unknown code."""
     return _STATUS.get(code, 400)
 
 
@@ -152,7 +150,7 @@ def known_codes() -> frozenset[str]:
 
 
 def translate(error: BaseException) -> Fault:
-    """What the client is told about `error`. Unforeseen ones say nothing but InternalError."""
+    """Returns the client's view of `error`. An unexpected exception becomes InternalError, without details."""
     if isinstance(error, node_errors.ClientError):
         return Fault(
             code=error.code,
@@ -173,7 +171,7 @@ def translate(error: BaseException) -> Fault:
         return Fault(
             code="ServiceUnavailable",
             status=503,
-            message=f"The master key cannot be used now: {error}. Please retry.",
+            message=f"The master key is unavailable: {error}. Please retry.",
             retry_after_s=error.retry_after_s,
             reason=str(error),
         )
@@ -196,37 +194,31 @@ def translate(error: BaseException) -> Fault:
 
 
 def retry_headers(seconds: int) -> list[tuple[bytes, bytes]]:
-    """When to come again; none for 0. AWS's SDKs read the second alone, which counts milliseconds."""
+    """Returns the retry delay headers, or none for 0. AWS SDKs read only x-amz-retry-after, in milliseconds."""
     if not seconds:
         return []
     return [(b"Retry-After", b"%d" % seconds), (b"x-amz-retry-after", b"%d" % (seconds * 1000))]
 
 
 def control_document(fault: Fault, *, request_id: str, host_id: str) -> bytes:
-    """The same for clients of S3 Control, who look one level deeper."""
-    return (
-        f"{XML_DECLARATION}<ErrorResponse><Error><Code>{fault.code}</Code>"
-        f"<Message>{escape_told(fault.message)}</Message></Error><RequestId>{request_id}</RequestId>"
-        f"<HostId>{host_id}</HostId></ErrorResponse>"
-    ).encode("utf-8", "replace")
+    """Returns an S3 Control error document, which nests the error one level deeper."""
+    error = fields(Code=fault.code, Message=legal(fault.message))
+    content = fields(Error=error, RequestId=request_id, HostId=host_id)
+    return element("ErrorResponse", content).encode()
 
 
 def error_document(fault: Fault, *, resource: str, request_id: str, host_id: str) -> bytes:
-    """The <Error> document. Elements that a client may not see twice (Code, Message) come first."""
-    details = "".join(
-        f"<{name}>{escape_told(text)}</{name}>"
-        for name, text in fault.details.items()
-        if name.isidentifier()
-    )
-    return (
-        f"{XML_DECLARATION}<Error><Code>{fault.code}</Code><Message>{escape_told(fault.message)}</Message>"
-        f"{details}<Resource>{escape_told(resource)}</Resource><RequestId>{request_id}</RequestId>"
-        f"<HostId>{host_id}</HostId></Error>"
-    ).encode("utf-8", "replace")
+    """Returns an S3 error document. Code and Message come before the details."""
+    return element(
+        "Error",
+        fields(Code=fault.code, Message=legal(fault.message)),
+        [element(name, legal(text)) for name, text in fault.details.items() if name.isidentifier()],
+        fields(Resource=legal(resource), RequestId=request_id, HostId=host_id),
+    ).encode()
 
 
 def refusal(error: node_errors.HoldfastError) -> tuple[int, Headers, bytes]:
-    """For those whose bytes never became a request (node.http.asgi.Refusal)."""
+    """Implements `node.http.asgi.Refusal`: returns the response to an unparsable request."""
     fault = translate(error)
     headers = [_SERVER, _XML, *retry_headers(fault.retry_after_s)]
     return fault.status, headers, error_document(fault, resource="", request_id="", host_id="")

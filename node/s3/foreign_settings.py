@@ -1,4 +1,4 @@
-"""Applies bucket configuration documents that another S3 server wrote, and names what has no counterpart here.
+"""Applies bucket configuration from another S3 server, and reports the settings that Holdfast cannot import.
 
 `holdfast migrate` reads the documents from the server and `holdfast bucket import` from an archive. Both apply them
 through the S3 operations, so the same code authorizes and validates them as for any client.
@@ -99,10 +99,10 @@ NOTIFICATIONS = Setting(
     "NotificationConfiguration",
     "*",
 )
-WEBSITE = Setting("website", "web site", "website", "PutBucketWebsite", "WebsiteConfiguration", "*")
+WEBSITE = Setting("website", "website", "website", "PutBucketWebsite", "WebsiteConfiguration", "*")
 PAYMENT = Setting(
     "requester-pays",
-    "who pays",
+    "Requester Pays",
     "requestPayment",
     "PutBucketRequestPayment",
     "RequestPaymentConfiguration",
@@ -185,7 +185,7 @@ def configures(setting: Setting, root: Element) -> bool:
 async def apply(setting: Setting, root: Element, put: Put) -> list[Loss]:
     """Applies as much of an XML document as possible and returns the rest. Raises AuthError."""
     if not setting.operation:
-        return [loss(setting, "has to be set up here anew")]
+        return [loss(setting, "must be configured again on this cluster")]
     try:
         if setting is VERSIONING:
             return await _apply_versioning(root, put)
@@ -216,17 +216,23 @@ async def apply_policy(
 
 
 async def _apply_versioning(root: Element, put: Put) -> list[Loss]:
-    """Applies the status by itself, so that an extension of the document never costs the versions."""
+    """Applies the status separately, so that an unsupported extension cannot prevent versioning."""
     await put(VERSIONING.operation, _text(VERSIONING, root.findall("Status")))
     losses = []
     excluded = [one.text or "" for one in root.iterfind("ExcludedPrefixes/Prefix")]
     if root.findtext("ExcludeFolders") == "true":
         excluded.append("folder objects")
     if excluded:
-        reason = f"versioning here also applies to {', '.join(excluded)}"
+        reason = f"versioning in Holdfast also applies to {', '.join(excluded)}"
         losses.append(Loss(EXCLUSIONS, "versioning exclusions", reason))
     if "Enabled" in (root.findtext("MfaDelete"), root.findtext("MFADelete")):
-        losses.append(Loss(MFA_DELETE, "MFA delete", "deleting a version here needs no MFA code"))
+        losses.append(
+            Loss(
+                MFA_DELETE,
+                "MFA delete",
+                "Holdfast does not require an MFA code to delete a version",
+            )
+        )
     return losses
 
 

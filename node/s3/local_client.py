@@ -1,7 +1,7 @@
-"""Buckets and objects for callers whom another API layer of this node has proved.
+"""In-process S3 client for callers that the console or an admin API has already authenticated.
 
-The console is a client like any other: the same operations, judged by the same code with the same context, and
-done by the same handlers. It has no other way to an object.
+It uses the same operations, authorization, condition keys and handlers as HTTP requests. The console has no other
+access to objects.
 """
 
 from __future__ import annotations
@@ -41,10 +41,10 @@ from node.s3.routing import header_map
 from node.s3.types import BodyKind, Level, Operation, Reply, Request, Services
 
 _ROWS: Mapping[str, Operation] = {row.name: row for row in OPERATIONS}
-_YIELD_EVERY = 100  # buckets that are judged before others have their turn
-# By the other API layer: no signature says anything here.
+_YIELD_EVERY = 100  # buckets authorized between yields to the event loop
+# The calling API has authenticated the request, so there is no signature.
 _ALREADY_AUTHENTICATED = Authentication(kind=AuthKind.ANONYMOUS)
-# As the caller sent them.
+# Headers copied from the caller's request.
 _SAME_HEADERS = ("user-agent", "referer", "host", "content-length", "content-type")
 
 _OF_BUCKETS = (Level.BUCKET, Level.OBJECT)
@@ -56,7 +56,7 @@ RequestHandler = Callable[[Request], Awaitable[T]]
 
 
 class LocalS3Client:
-    """`scope` is that of the request that `caller` sent. Errors are those of the operations."""
+    """Runs S3 operations for `caller`, whose HTTP request is `scope`. Methods raise the operations' errors."""
 
     def __init__(self, services: Services) -> None:
         self._services = services
@@ -65,10 +65,9 @@ class LocalS3Client:
     async def buckets(
         self, scope: Scope, caller: Caller, *, deadline: float
     ) -> tuple[tuple[BucketInfo, bool], ...]:
-        """Those that the caller may know of, and of each whether he may list what is in it.
+        """Returns the visible buckets of the caller's account, each with whether the caller may list its objects.
 
-        With the right to list buckets they are those of his account, as ListBuckets has them; without it
-        those among them whose objects he may list.
+        Without s3:ListAllMyBuckets, only the buckets whose objects the caller may list are visible.
         """
         request = self._request("ListBuckets", scope, caller, deadline=deadline)
         knows_all = True
@@ -77,7 +76,7 @@ class LocalS3Client:
             await request.allow("s3:ListAllMyBuckets", "")
         except AuthError:
             knows_all = False
-        # As the first page of a bucket asks.
+        # The condition keys of a top-level listing.
         request.context = {**request.context, "s3:prefix": "", "s3:delimiter": "/"}
         mine, seen = seen_by(request), []
         for number, info in enumerate(await self._services.store.list_buckets(deadline=deadline)):
@@ -99,7 +98,7 @@ class LocalS3Client:
     async def delete_bucket(
         self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
     ) -> None:
-        """Only an empty one goes."""
+        """Deletes an empty bucket."""
         request = self._request("DeleteBucket", scope, caller, bucket, deadline=deadline)
         await self._do(request, delete_bucket)
 
@@ -141,7 +140,7 @@ class LocalS3Client:
         document: bytes = b"",
         deadline: float,
     ) -> Reply:
-        """Any operation on a bucket or an object whose body and answer are documents, as a client would ask for it."""
+        """Runs any bucket or object operation whose request and response bodies are small documents."""
         row = _ROWS.get(operation)
         if (
             row is None
@@ -149,12 +148,16 @@ class LocalS3Client:
             or row.body not in _SMALL
             or not row.implemented
         ):
-            raise CodedError("InvalidRequest", f"{operation[:100]} cannot be done here")
+            raise CodedError(
+                "InvalidRequest", f"{operation[:100]} is not available through this API"
+            )
         if (row.level is Level.OBJECT) != bool(key):
             raise CodedError("InvalidRequest", f"{operation} takes {'a' if not key else 'no'} key")
         required = row.required_keys
         if unknown := query.keys() - required - row.optional:
-            raise CodedError("InvalidRequest", f"{operation} has no {min(unknown)[:100]}")
+            raise CodedError(
+                "InvalidRequest", f"{operation} does not accept the parameter {min(unknown)[:100]}"
+            )
         header_support.check(headers)
         request = self._request(operation, scope, caller, bucket, key, deadline=deadline)
         request.query = {**dict.fromkeys(required, ""), **query}
@@ -172,7 +175,7 @@ class LocalS3Client:
         *,
         deadline: float,
     ) -> None:
-        """Sets what the operation sets, such as PutBucketPolicy, by its document."""
+        """Runs a configuration operation, such as PutBucketPolicy, with the given document."""
         await self.perform(scope, caller, operation, bucket, document=document, deadline=deadline)
 
     async def import_settings(
@@ -185,7 +188,7 @@ class LocalS3Client:
         dry_run: bool,
         deadline: float,
     ) -> ImportResult:
-        """Of buckets, as `mc admin cluster bucket export` gives them; see node.s3.bucket_imports."""
+        """Imports an archive from `mc admin cluster bucket export`; see node.s3.bucket_imports."""
         services = self._services
         draft = DraftStore(services.store)
         store = cast(ObjectStore, draft)
@@ -235,13 +238,13 @@ class LocalS3Client:
         byte_range: str = "",
         deadline: float,
     ) -> ObjectReader:
-        """`byte_range`: as a Range header has it."""
+        """Opens an object for reading. `byte_range` has the syntax of a Range header."""
         request = self._request("GetObject", scope, caller, bucket, key, deadline=deadline)
         request.query = {"versionId": version} if version else {}
         if byte_range:
             request.headers["range"] = byte_range
         reply = await self._do(request, objects.get)
-        assert reply.reading is not None, "an object that was found is open"
+        assert reply.reading is not None, "a successful GET returns an open object"
         return reply.reading
 
     async def put(
@@ -256,7 +259,7 @@ class LocalS3Client:
         part: int = 0,
         deadline: float,
     ) -> str:
-        """The body of the caller's request, with its content type; answers the ETag. With `upload_id` it is a part."""
+        """Stores the caller's request body as an object, or as a part of `upload_id`. Returns the ETag."""
         operation = "UploadPart" if upload_id else "PutObject"
         request = self._request(operation, scope, caller, bucket, key, deadline=deadline)
         if upload_id:
@@ -308,9 +311,9 @@ class LocalS3Client:
         request.query = {"versionId": version} if version else {}
         await self._do(request, objects.delete)
 
-    # ---- parts ----------------------------------------------------------------------------------------
+    # ---- helpers ----
     async def _do(self, request: Request, handler: RequestHandler[T]) -> T:
-        """What the caller may do is done; either way the bucket's access log has it."""
+        """Authorizes and runs the handler, and records the outcome in the bucket's access log."""
         assert request.operation is not None
         clock, code, status, sent_bytes = self._services.clock, "", 200, 0
         began = clock.monotonic()
@@ -327,7 +330,7 @@ class LocalS3Client:
             raise
         finally:
             seconds = clock.monotonic() - began
-            with suppress(HoldfastError):  # a node that waits for its cluster has no logs
+            with suppress(HoldfastError):  # there is no access log before the cluster is ready
                 request.store.log_access(
                     request.bucket,
                     lambda info: line_of(
@@ -351,7 +354,7 @@ class LocalS3Client:
         *,
         deadline: float,
     ) -> Request:
-        """The operation as a request of its own."""
+        """Builds an authenticated S3 request for the operation."""
         if _ROWS[name].level is not Level.SERVICE:
             check_bucket_name(bucket)
             check_key(key)

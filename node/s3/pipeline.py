@@ -1,10 +1,9 @@
-"""The one way in for clients: every S3 request passes here, in this order.
+"""The request pipeline that every S3 request passes through.
 
-Request id - route - admission (a permit among its class, else SlowDown) - deadline (node.guard) -
-authenticate - authorize - body document - handler - reply. Whatever is raised
-becomes an S3 error document; a body that breaks in the middle breaks the connection, so that no client
-takes a part for the whole. `receive()` is first called behind authentication: that is what answers
-Expect: 100-continue.
+The stages are: request id, routing, admission (or SlowDown), deadline (node.guard), authentication, authorization,
+XML body, handler, response. Any exception becomes an S3 error document. If a response body fails midway, the
+connection is aborted, so that the client cannot mistake it for a complete one. The body is first read after
+authentication, which is what sends 100 Continue.
 """
 
 from __future__ import annotations
@@ -54,15 +53,15 @@ from node.s3.responder import XML, Responder
 from node.s3.routing import Router, is_control
 from node.s3.types import BodyKind, Operation, Reply, Request, Services
 
-SLOW_REQUEST_S = 3.0  # beyond it a request is logged though it went well
-SLOW_BYTES_PER_S = 4 * limits.MIB  # and a transfer below this rate
+SLOW_REQUEST_S = 3.0  # slower requests are logged even if they succeed
+SLOW_BYTES_PER_S = 4 * limits.MIB  # a transfer gets additional time at this rate
 _SERVER = (b"Server", b"Holdfast")
 _SDK_CHECKSUM = "x-amz-sdk-checksum-algorithm"
 _QUIET = frozenset({304, 404, 412, 416})
 
 
 class BrokenBody(Exception):
-    """A reply's body could not be completed; the server must break the connection."""
+    """A response body could not be completed, so the server must abort the connection."""
 
 
 class S3Pipeline:
@@ -79,8 +78,8 @@ class S3Pipeline:
         log: Any = None,
         trace: Ring[TracedRequest] | None = None,
     ) -> None:
-        """`bounds_s`: what an operation may take, by the name of its policy. `memory_bytes`: what requests may hold
-        together, beside stripe buffers. `trace`: gets each request.
+        """`bounds_s` maps each operation's policy name to its timeout. `memory_bytes` is the memory for all
+        requests, excluding stripe buffers. Each finished request is added to `trace`.
         """
         self._services = services
         self._router = router
@@ -94,16 +93,16 @@ class S3Pipeline:
 
     @property
     def waiting(self) -> int:
-        """Requests that wait for a permit."""
+        """The number of requests waiting for a permit."""
         return self._admission.waiting
 
     @property
     def slow_clients(self) -> int:
-        """Requests whose clients would be evicted for others."""
+        """The number of clients that are slow enough to be evicted."""
         return self._admission.slow_clients
 
     def refuses(self, scope: Scope) -> bool:
-        """Whether this is a long upload that would find no permit, nor the prospect of one."""
+        """Returns whether this is a large upload that admission control would reject immediately."""
         return (
             scope["method"] == "PUT"
             and _length(dict(scope["headers"]).get(b"content-length", b"")) > limits.MIB
@@ -137,7 +136,7 @@ class S3Pipeline:
         responder = Responder(send, request.common, request.method == "HEAD", self._metrics)
         name = "Unknown"
         fault: Fault | None = None
-        request_ids.set(request.request_id)  # each request is a task, so its context is its own
+        request_ids.set(request.request_id)  # each request's task has its own context
         try:
             operation = self._router.route(request)
             name = operation.name if operation.implemented else "NotImplemented"
@@ -145,25 +144,28 @@ class S3Pipeline:
                 raise self._admission.refusal(Traffic.UPLOAD)
             await self._admitted(request, operation, responder, began)
         except asyncio.CancelledError:
-            # The server stops, and its grace is over.
+            # The shutdown grace period has expired.
             if responder.status:
                 self._abort(scope, responder)
                 raise
             fault = errors.translate(Unavailable("the node is stopping"))
             await self._refuse(scope, request, responder, fault)
-        except Exception as error:  # a chokepoint: nothing leaves here but an S3 error
+        except Exception as error:  # every failure becomes an S3 error
             fault = errors.translate(error)
             if isinstance(error, Shed):
                 self._metrics.shed("s3")
             if fault.internal:
                 self._log.error(
-                    "unexpected", operation=name, request_id=request.request_id, exc_info=error
+                    "unexpected error",
+                    operation=name,
+                    request_id=request.request_id,
+                    exc_info=error,
                 )
             await self._refuse(scope, request, responder, fault)
         finally:
             self._account(request, responder, name, fault, began)
 
-    # ---- in -------------------------------------------------------------------------------------------
+    # ---- request ----
     async def _admitted(
         self, request: Request, operation: Operation, responder: Responder, began: float
     ) -> None:
@@ -188,7 +190,7 @@ class S3Pipeline:
             client.task.uncancel()
             raise CodedError(
                 "RequestTimeout",
-                "Your client was too slow, and others were waiting. Please repeat the request.",
+                "The client was too slow while other requests were waiting. Please retry.",
             ) from None
         finally:
             self._metrics.in_flight(name, -1)
@@ -203,9 +205,10 @@ class S3Pipeline:
     def _set_deadline(
         self, request: Request, operation: Operation, size_bytes: int, began: float
     ) -> float:
-        """Until when there must be a reply; sets the deadline that the store is given.
+        """Sets `request.deadline` for the store, and returns the deadline for the handler's reply.
 
-        A download's reply is an open object: opening has a bound of its own, the store's is that of the whole stream.
+        They differ for a download: the handler only opens the object, and the store's deadline covers the whole
+        stream.
         """
         request.deadline = began + self._bounds_s[operation.policy]
         if operation.body is BodyKind.PAYLOAD:
@@ -219,7 +222,7 @@ class S3Pipeline:
         if operation.method == "OPTIONS":
             return await operation.handler(request)
         if "origin" in request.headers and request.bucket:
-            with suppress(HoldfastError):  # the request itself meets what is wrong, and says so
+            with suppress(HoldfastError):  # the operation itself reports the error
                 request.common += await self._services.access.cors_headers(request)
         request.auth = await self._services.identity.authenticate(
             RequestParts(
@@ -232,7 +235,7 @@ class S3Pipeline:
             deadline=request.deadline,
         )
         request.caller = request.auth.caller
-        if operation.conditions is not None:  # policies may ask for what the document says
+        if operation.conditions is not None:  # policy conditions may refer to the body
             request.document = await self._document(request)
         await authorize(request, operation)
         if operation.body is BodyKind.XML and operation.conditions is None:
@@ -242,12 +245,12 @@ class S3Pipeline:
         return await perform(request, operation.handler)
 
     async def _document(self, request: Request) -> bytes:
-        """A body that is a document: read whole, checked like any other body."""
+        """Reads a complete XML body and verifies its digests."""
         assert request.auth is not None
         headers = request.headers
         if "content-length" not in headers and "transfer-encoding" not in headers:
             return b""
-        if "uploadId" in request.query:  # the checksums at the end of an upload are the object's
+        if "uploadId" in request.query:  # CompleteMultipartUpload's checksums describe the object
             headers = {name: headers[name] for name in headers if name not in CHECKSUM_HEADERS}
         try:
             body = open_body(
@@ -273,7 +276,7 @@ class S3Pipeline:
         await body.finish()
         return bytes(data)
 
-    # ---- out ------------------------------------------------------------------------------------------
+    # ---- response ----
     async def _reply(self, responder: Responder, reply: Reply) -> None:
         reading = reply.reading
         if reading is None:
@@ -291,7 +294,7 @@ class S3Pipeline:
                 await reading.close()
                 raise
         if size <= limits.MIB:
-            # What fits the kernel's buffers is bounded by the server's watch over writing alone.
+            # A body that fits into the kernel's buffers needs only the server's write timeout.
             try:
                 await self._stream(responder, reply, reading)
             finally:
@@ -304,12 +307,12 @@ class S3Pipeline:
         except TimeoutError:
             if not bound.expired():
                 raise
-            raise DeadlineExceeded("the client took the object too slowly") from None
+            raise DeadlineExceeded("the client read the object too slowly") from None
         finally:
             await reading.close()
 
     async def _stream(self, responder: Responder, reply: Reply, reading: ObjectReader) -> None:
-        """Nothing is sent before the first chunk is there: an object that cannot be read is still a 503."""
+        """Streams an object. Headers wait for the first chunk, so that an unreadable object still returns 503."""
         left, ended = reading.end - reading.start, False
         async for chunk in reading.chunks(responder.client):
             if not responder.status:
@@ -317,13 +320,13 @@ class S3Pipeline:
                 await responder.start(reply.status, reply.headers)
             left -= len(chunk)
             if left < 0:
-                raise BrokenBody("the object gave more bytes than it has")
-            # What may be kept need not be in the kernel when this returns, so it may be the end.
+                raise BrokenBody("the object is longer than its recorded size")
+            # An immutable chunk may stay buffered after the send returns, so it can end the response.
             ended = not left and (isinstance(chunk, bytes) or chunk.readonly)
             await responder.chunk(chunk, more=not ended)
-            del chunk  # or it would lie beside the next one
+            del chunk  # free it before the next one is read
         if left:
-            raise BrokenBody(f"the object gave {left} bytes too few")
+            raise BrokenBody(f"the object is {left} bytes shorter than its recorded size")
         if not responder.status:
             responder.first_byte_at = self._services.clock.monotonic()
             await responder.start(reply.status, reply.headers)
@@ -382,7 +385,7 @@ class S3Pipeline:
         seconds = self._services.clock.monotonic() - began
         first = responder.first_byte_at
         if request.bucket and (request.known is None or request.known.settings):
-            with suppress(HoldfastError):  # a node that waits for its cluster has no logs
+            with suppress(HoldfastError):  # there is no access log before the cluster is ready
                 self._services.store.log_access(
                     request.bucket,
                     lambda info: line_of(
@@ -437,14 +440,14 @@ class S3Pipeline:
 
 
 def _tls_version(scope: Scope, client_ip: str) -> str:
-    """That of the client; "" where he has none, or speaks it with a proxy."""
+    """Returns the client's TLS version, or "" if the client uses none or connects through a proxy."""
     address = scope.get("client")
     direct = address is not None and address[0] == client_ip
     return str(scope.get("extensions", {}).get(TLS, "")) if direct else ""
 
 
 def _announced(request: Request) -> int:
-    """The payload's size by its headers, for the deadline; what is wrong there the body refuses."""
+    """Returns the declared body size, or 0 if it is invalid, in which case opening the body reports the error."""
     headers = request.headers
     text = headers.get("x-amz-decoded-content-length") or headers.get("content-length") or ""
     return min(_length(text.encode("latin-1")), limits.MAX_OBJECT_BYTES) if text else 0
@@ -455,16 +458,16 @@ def _length(text: bytes) -> int:
 
 
 def _usual_s(request: Request, responder: Responder) -> float:
-    """How long a transfer may take before it is called slow."""
+    """Returns how long a transfer may take before it is logged as slow."""
     size = max(_announced(request), responder.sent_bytes)
     return SLOW_REQUEST_S + size / SLOW_BYTES_PER_S
 
 
 def _transfer_s(size_bytes: int) -> float:
-    """How long the slowest client we serve may take over so many bytes."""
+    """Returns the time limit for a transfer of this size at the minimum supported client speed."""
     return limits.TRANSFER_BASE_S + size_bytes / limits.MIN_CLIENT_BYTES_PER_S
 
 
 def host_id(node: str) -> str:
-    """A stable, opaque name of the answering node (x-amz-id-2)."""
+    """Returns a stable, opaque identifier of the node, for x-amz-id-2."""
     return base64.b64encode(hashlib.sha256(node.encode()).digest()).decode()

@@ -1,4 +1,4 @@
-"""What the S3 layer needs of its surroundings, as protocols; node.app.compose hands the real ones in."""
+"""Protocols for the dependencies of the S3 layer. node.app.compose provides the implementations."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from iam.sigv4 import Authentication, RequestParts, Verified
 
 
 class Caller(Protocol):
-    """Who asks (node.identity.service.Caller)."""
+    """The principal that sent a request. Implemented by `node.identity.callers.Caller`."""
 
     @property
     def access_key(self) -> str: ...
@@ -28,17 +28,17 @@ class Caller(Protocol):
     def principal(self) -> Principal: ...
     @property
     def owner(self) -> str:
-        """The name under which the caller owns what it makes; root's survives a change of its access key."""
+        """The owner name for resources that the caller creates. Root's does not depend on its access key."""
         ...
 
     @property
     def speaks_for_owner(self) -> bool:
-        """Whether the caller is that owner, and not a user or a role of an account that is."""
+        """Whether the caller is the owner itself, rather than a user or role in the owner's account."""
         ...
 
 
 class Authenticated(Protocol):
-    """A request whose claim was checked (node.identity.service.Authenticated)."""
+    """The result of authenticating a request."""
 
     @property
     def caller(self) -> Caller: ...
@@ -49,14 +49,14 @@ class Authenticated(Protocol):
 
 
 class ServiceRoles(Protocol):
-    """Roles that S3 takes on itself (node.identity.service_roles)."""
+    """Roles that the S3 service assumes. Implemented in node.identity.service_roles."""
 
     async def find(self, arn: str, *, deadline: float) -> str:
-        """The id of the role with this ARN, "" for none. AccessDenied where it does not let S3 take it on."""
+        """Returns the role's id, or "" if it does not exist. Raises AuthError if S3 may not assume it."""
         ...
 
     async def assume(self, identifier: str, *, deadline: float) -> Any:
-        """S3 in that role, as a caller; None when that is over."""
+        """Returns a caller that acts as S3 in the role, or None if S3 can no longer assume it."""
         ...
 
 
@@ -65,13 +65,13 @@ class Identity(Protocol):
     def service_roles(self) -> ServiceRoles: ...
 
     async def authenticate(self, parts: RequestParts, *, deadline: float) -> Authenticated:
-        """Raises iam.errors.AuthError; Unavailable when the identities cannot be known now."""
+        """Authenticates a request. Raises AuthError, or Unavailable if the identities cannot be read."""
         ...
 
     async def authenticate_form(
         self, fields: Mapping[str, str], *, deadline: float
     ) -> tuple[Authenticated, PostPolicy | None]:
-        """The sender of an upload by a form (iam.post_policy), and what its policy allows; as above."""
+        """Authenticates a form upload (iam.post_policy) and returns its policy. Raises like `authenticate`."""
         ...
 
     def decide(
@@ -84,8 +84,7 @@ class Identity(Protocol):
         resource_policy: CompiledPolicy | None = None,
         owner: str = "",
     ) -> Decision:
-        """By the caller's policies and the bucket's, which belongs to `owner`. Raises
-        iam.patterns.ObjectTagsNeeded."""
+        """Evaluates the caller's policies and the bucket policy of `owner`. Raises iam.patterns.ObjectTagsNeeded."""
         ...
 
     def has_minio_policy(self, caller: Any) -> bool:
@@ -97,19 +96,19 @@ class Identity(Protocol):
         ...
 
     def account_of(self, owner: str) -> str:
-        """The id of the account that an owner belongs to."""
+        """Returns the id of the owner's account."""
         ...
 
     async def principals_of(self, document: Document, *, deadline: float) -> ResolvedPrincipals:
-        """Whom a policy names."""
+        """Resolves the principals that a policy names."""
         ...
 
     def policy_shown(self, text: str, principals: Ids) -> str:
-        """The policy with the names that its principals have now."""
+        """Returns the policy with its principals' current names."""
         ...
 
     async def name_of(self, canonical_id: str, *, deadline: float) -> str:
-        """Whose canonical id that is; "" where nobody has it."""
+        """Returns the display name for a canonical id, or "" if it is unknown."""
         ...
 
 
@@ -127,7 +126,7 @@ class Metrics(Protocol):
 
 
 class Health(Protocol):
-    """Each answers (fine, details) from what this node knows; no peer is asked."""
+    """Health checks. Each returns (healthy, details) from local state, without contacting a peer."""
 
     def live(self) -> tuple[bool, dict[str, Any]]: ...
     def ready(self) -> tuple[bool, dict[str, Any]]: ...

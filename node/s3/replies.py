@@ -1,4 +1,4 @@
-"""Headers and fragments that several replies share."""
+"""Response headers and XML elements that several handlers share."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from node.s3.messages import codec
 from node.s3.messages.codec import Headers, text_header
 from node.s3.messages.encryption import encryption_headers
 from node.s3.types import Request
+from node.xml_writer import EMPTY, Xml, element, fields, join
 
 _OVERRIDES = (
     "cache-control",
@@ -27,7 +28,7 @@ _OVERRIDES = (
     "content-type",
     "expires",
 )
-# As S3 spells them; anything else goes out as it was stored.
+# S3's capitalization. Other headers are sent as they were stored.
 _SPELLED = {
     "content-type": b"Content-Type",
     "cache-control": b"Cache-Control",
@@ -39,7 +40,7 @@ _SPELLED = {
 
 
 def metadata_header(name: str, value: str) -> tuple[bytes, bytes]:
-    """User metadata; beyond ASCII as RFC 2047 has it, since many clients refuse other bytes in a header."""
+    """Returns a user metadata header. Non-ASCII values are RFC 2047 encoded, because many clients reject them."""
     if not value.isascii():
         text = text_of(value)
         if 2 * sum(c.isascii() for c in text) >= len(text):
@@ -59,7 +60,7 @@ def last_modified(mtime_ns: int) -> tuple[bytes, bytes]:
 
 
 def checksum_headers(checksums: Mapping[str, str], kind: str = "") -> Headers:
-    """x-amz-checksum-* and the type; a composite value carries -parts. `kind`: of a part's object."""
+    """Returns the x-amz-checksum-* headers. For a part, `kind` is the checksum type of its object."""
     found: Headers = []
     for algorithm, value in checksums.items():
         found.append((f"x-amz-checksum-{algorithm.lower()}".encode(), value.encode("latin-1")))
@@ -72,26 +73,26 @@ def checksum_type(checksums: Mapping[str, str]) -> str:
     return "COMPOSITE" if "-" in "".join(checksums.values()) else "FULL_OBJECT"
 
 
-def checksum_kinds(checksums: Mapping[str, str]) -> str:
-    """What listings say of them."""
+def checksum_kinds(checksums: Mapping[str, str]) -> Xml:
+    """Returns the ChecksumAlgorithm and ChecksumType elements of a listing entry."""
+    return _checksum_kinds(checksum_type(checksums), *checksums) if checksums else EMPTY
+
+
+@lru_cache(maxsize=64)
+def _checksum_kinds(kind: str, *algorithms: str) -> Xml:
+    names = [element("ChecksumAlgorithm", name) for name in algorithms]
+    return join(names, element("ChecksumType", kind))
+
+
+def checksum_elements(checksums: Mapping[str, str], *, with_type: bool = True) -> Xml:
     if not checksums:
-        return ""
-    algorithms = "".join([f"<ChecksumAlgorithm>{name}</ChecksumAlgorithm>" for name in checksums])
-    return f"{algorithms}<ChecksumType>{checksum_type(checksums)}</ChecksumType>"
-
-
-def checksum_elements(checksums: Mapping[str, str], *, with_type: bool = True) -> str:
-    text = "".join(
-        f"<Checksum{name}>{codec.escape(value)}</Checksum{name}>"
-        for name, value in checksums.items()
-    )
-    if checksums and with_type:
-        text += f"<ChecksumType>{checksum_type(checksums)}</ChecksumType>"
-    return text
+        return EMPTY
+    values = {f"Checksum{name}": value for name, value in checksums.items()}
+    return fields(**values, ChecksumType=checksum_type(checksums) if with_type else None)
 
 
 def object_headers(request: Request, record: Record) -> Headers:
-    """What GET and HEAD say about an object, without its length and checksums."""
+    """Returns the GET and HEAD response headers of an object, except its length and checksums."""
     found: Headers = [
         last_modified(record.mtime_ns),
         etag_header(record.etag),
@@ -128,13 +129,12 @@ def _overrides(request: Request) -> dict[str, str]:
 
 
 @lru_cache(maxsize=1024)
-def owner_element(owner: str, tag: str = "Owner") -> str:
-    name = codec.escape(owner_shown(owner))
-    return f"<{tag}><ID>{canonical_id(owner)}</ID><DisplayName>{name}</DisplayName></{tag}>"
+def owner_element(owner: str, tag: str = "Owner") -> Xml:
+    return element(tag, fields(ID=canonical_id(owner), DisplayName=owner_shown(owner)))
 
 
 def requested_version(version_id: str | None) -> str:
-    """The version a request names, "" for the current one. InvalidArgument for what never was an id."""
+    """Validates a versionId parameter and returns it, or "" for the current version. Raises InvalidArgument."""
     if version_id is None:
         return ""
     if version_id == NULL or is_own_id(version_id) or is_source_id(version_id):
@@ -148,7 +148,7 @@ def requested_version(version_id: str | None) -> str:
 
 
 def own_headers(record: Record) -> Headers:
-    """What every reply about an object has: the id of its version, and how it is encrypted."""
+    """Returns the version id and encryption headers that every response about an object has."""
     return [*encryption_headers(record.system), *version_header(record)]
 
 

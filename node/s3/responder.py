@@ -1,4 +1,4 @@
-"""A reply on its way to the client."""
+"""Sends an S3 response over ASGI."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from typing import Any
 from node import limits
 from node.http.asgi import Send
 from node.s3.admission import Permit
-from node.s3.messages import codec
 from node.s3.ports import Metrics
 from node.s3.types import Reply
+from node.xml_writer import DECLARATION
 
 XML = (b"Content-Type", b"application/xml")
-_DECLARATION = codec.XML_DECLARATION.encode()
+_DECLARATION = DECLARATION.encode()
 
 
 class Responder:
-    """One reply on its way: knows whether it began, and adds what every reply has."""
+    """Sends one response, adds the common headers, and tracks its status and size."""
 
     __slots__ = (
         "_common", "_head", "_metrics", "_send", "client", "first_byte_at", "is_late", "sent_bytes", "status",
@@ -31,14 +31,14 @@ class Responder:
         self._metrics = metrics
         self._common = common
         self._head = head
-        self.status = 0  # until it has begun
+        self.status = 0  # 0 until the response has started
         self.sent_bytes = 0
         self.first_byte_at = 0.0
         self.client: Permit | None = None
-        self.is_late = False  # the client was told to wait on, by the beginning of a document
+        self.is_late = False  # 200 and the XML declaration were already sent as a keepalive
 
     async def with_keepalive(self, work: Coroutine[Any, Any, Reply]) -> Reply:
-        """Has the client wait for a slow operation as long as it takes."""
+        """Runs a slow operation while sending whitespace, so that the client does not time out."""
         keepalive = asyncio.create_task(self._keep_waiting())
         try:
             return await work
@@ -47,7 +47,7 @@ class Responder:
             await asyncio.wait({keepalive})
 
     async def _keep_waiting(self) -> None:
-        """Says again and again that an answer will come: blanks in front of the document's root."""
+        """Periodically sends whitespace before the document's root element."""
         while True:
             await asyncio.sleep(limits.ANSWER_BEAT_S)
             blank = b" "
@@ -58,7 +58,7 @@ class Responder:
             await self._send({"type": "http.response.body", "body": blank, "more_body": True})
 
     async def whole(self, status: int, headers: list[tuple[bytes, bytes]], body: bytes) -> None:
-        if self.is_late:  # an error, too: clients look for it in what begins as a success
+        if self.is_late:  # clients also look for an error document in a 200 response
             body = body.removeprefix(_DECLARATION)
             await self._send({"type": "http.response.body", "body": body, "more_body": False})
             self.sent_bytes = self._metrics.sent(len(body))
@@ -82,7 +82,7 @@ class Responder:
         )
 
     async def chunk(self, data: bytes | memoryview, *, more: bool) -> None:
-        assert self.client is not None, "whoever is sent an object was admitted"
+        assert self.client is not None, "only admitted requests stream objects"
         size = len(data)
         sending = self._send({"type": "http.response.body", "body": data, "more_body": more})
         await self.client.watch(sending, lambda _: size)

@@ -1,8 +1,8 @@
-"""From the raw request line and headers to bucket, key and the row of the operation table.
+"""Routes a request: parses its bucket, key, query and headers, and selects its entry in the operation table.
 
-Routing takes the row with the most required query keys and headers that match. A sub-resource that no
-row of this method has is refused by name: `DELETE /bucket/key?policy` never deletes the object. A query
-parameter that S3 does not define is ignored, as on AWS; applications add such parameters to defeat caches.
+The matching entry with the most required query parameters and headers wins. A subresource that the method does not
+support is rejected, so `DELETE /bucket/key?policy` never deletes the object. A query parameter that S3 does not
+define is ignored, as on AWS; applications add such parameters to defeat caches.
 """
 
 from __future__ import annotations
@@ -45,12 +45,12 @@ _TAGS = f"{_CONTROL.decode()}tags/arn:aws:s3:::"
 
 
 def is_control(request: Request) -> bool:
-    """Whether this is for S3 Control, the API of accounts, whose clients may be given the same endpoint."""
+    """Returns whether the request is for S3 Control, the account-level API that shares this endpoint."""
     return request.raw_path.startswith(_CONTROL) and "x-amz-account-id" in request.headers
 
 
 def virtual_bucket(host: str, domain: str) -> str:
-    """The bucket that a Host header names, "" in path style."""
+    """Returns the bucket in a virtual-hosted Host header, or "" for a path-style request."""
     if not domain:
         return ""
     name = host.rpartition(":")[0] if host[-1:].isdigit() and ":" in host else host
@@ -91,7 +91,7 @@ def _unquoted(raw: bytes) -> bytes:
 
 
 def header_map(header_list: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
-    """Headers by lower-case name; one that came twice is joined by commas."""
+    """Returns the headers by lower-case name. Repeated headers are joined with commas."""
     headers: dict[str, str] = {}
     for raw_name, raw_value in header_list:
         name = raw_name.decode("latin-1")
@@ -105,10 +105,10 @@ def header_map(header_list: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class _Candidates:
-    """The rows of one level and method, most demanding first."""
+    """The operations of one level and method, most specific first."""
 
     rows: tuple[Operation, ...]
-    plain: tuple[Operation, ...]  # those that require no query key
+    plain: tuple[Operation, ...]  # those without required query parameters
 
 
 class Router:
@@ -120,7 +120,7 @@ class Router:
         self._website_domain = website_domain.lower()
         self._slots: dict[tuple[Level, str], _Candidates] = {}
         self._subresources: dict[Level, frozenset[str]] = {}
-        # `id` means something only beside a subresource, and applications use that name, too.
+        # `id` has a meaning only together with a subresource, and applications use that name too.
         required = frozenset().union(*(row.required_keys for row in rows)) - {"id"}
         self._defined = required.union(sigv2.FIELDS, *(row.optional for row in rows)) - {"id"}
         # In lower case, so that a misspelt `?versionid=` does not delete the current version.
@@ -136,7 +136,7 @@ class Router:
                 self._slots[level, method] = _Candidates(mine, plain)
 
     def route(self, request: Request) -> Operation:
-        """Fill bucket, key, query and headers of `request`; returns its row. Raises ClientError."""
+        """Sets the request's bucket, key, query and headers, and returns its operation. Raises ClientError."""
         request.headers = header_map(request.header_list)
         request.host = request.headers.get("host", "")
         if self._website_domain and (site := virtual_bucket(request.host, self._website_domain)):
@@ -171,7 +171,7 @@ class Router:
         return request.operation
 
     def _control(self, request: Request) -> Operation:
-        """The tags of a bucket, which goes by its ARN. Keys of tags may come more than once in the query."""
+        """Routes an S3 Control request, which names its bucket by ARN and may repeat tag keys in the query."""
         path = codec.percent_decode(request.raw_path)
         if not path.startswith(_TAGS):
             raise _method_not_allowed(request)
@@ -181,7 +181,7 @@ class Router:
         return request.operation
 
     def _page(self, bucket: str, request: Request) -> Operation:
-        """A page of a bucket's web site, for anybody: credentials, queries and S3's own headers say nothing."""
+        """Routes a website request. It is anonymous: credentials, the query and x-amz-* headers are ignored."""
         request.bucket, request.virtual_host = bucket, True
         request.key = codec.percent_decode(_rooted(request.raw_path)[1:])
         request.raw_query = b""
@@ -215,7 +215,7 @@ class Router:
         if slot is None:
             raise _method_not_allowed(request)
         query = request.query
-        # A preflight has the query of what comes after it.
+        # A preflight has the query of the request that follows it.
         if _SIGNATURE.issuperset(query) or request.method == "OPTIONS":
             return self._match(slot.plain, request)
         subresources = self._subresources[level]
@@ -236,7 +236,7 @@ class Router:
     def _check_rest(
         self, row: Operation, request: Request, named: frozenset[str] | set[str]
     ) -> None:
-        """Whatever the row does not know must be harmless."""
+        """Rejects query parameters that the operation does not define and that are unsafe to ignore."""
         required = row.required_keys
         for name in request.query:
             if name in _SIGNATURE or name in required or name in row.optional:
@@ -251,7 +251,7 @@ class Router:
                         ArgumentName=name,
                     )
                 raise _method_not_allowed(request)
-            if name[:2].lower() == "x-":  # x-id, clients' own marks, and headers of S3
+            if name[:2].lower() == "x-":  # x-id, client-defined markers and S3 headers
                 header_support.check({name.lower(): request.query[name]})
                 continue
             if name in FOREIGN_SUBRESOURCES or (
@@ -278,12 +278,12 @@ def _has(query: Mapping[str, str], item: str) -> bool:
 
 
 def _hoist(query: Mapping[str, str], headers: dict[str, str]) -> None:
-    """Presigned requests may carry x-amz-* headers in the (signed) query."""
+    """Copies the x-amz-* parameters of a presigned request's signed query into its headers."""
     for name, value in query.items():
         lower = name.lower()
         if not lower.startswith("x-amz-") or lower in _NOT_HOISTED:
             continue
-        # The JavaScript SDK signs before there is a body, with the checksum of none: a claim about nothing.
+        # The JavaScript SDK presigns before it has a body, with the checksum of empty data. Ignore that.
         if value != _CHECKSUMS_OF_NOTHING.get(lower):
             headers.setdefault(lower, value)
 

@@ -1,4 +1,4 @@
-"""The layer's own values: an operation's row, a request as routed, a reply as handlers give it."""
+"""Types of the S3 layer: an operation's definition, a routed request and a handler's reply."""
 
 from __future__ import annotations
 
@@ -15,28 +15,30 @@ from node.model.objects import ObjectReader
 from node.objects.store import ObjectStore
 from node.runtime.ports import Clock, Rng
 from node.s3.bucket_rules import BucketRules
+from node.s3.messages.codec import NAMESPACE
 from node.s3.ports import Authenticated, Caller, Identity
+from node.xml_writer import Content, Xml, element
 
 
 class Level(StrEnum):
-    """What an operation addresses."""
+    """The kind of resource that an operation addresses."""
 
     SERVICE = "service"
     BUCKET = "bucket"
     OBJECT = "object"
-    PAGE = "page"  # of a bucket's web site
-    CONTROL = "control"  # a bucket by its ARN, at S3 Control
+    PAGE = "page"  # a page of a static website
+    CONTROL = "control"  # a bucket, by ARN, in S3 Control
 
 
 class BodyKind(StrEnum):
     NONE = "none"
-    XML = "xml"  # a small document, read whole before the handler runs
-    PAYLOAD = "payload"  # an object's bytes, streamed in
-    STREAM = "stream"  # none comes in, an object's bytes are streamed out
+    XML = "xml"  # a small document, read before the handler runs
+    PAYLOAD = "payload"  # object data, streamed in
+    STREAM = "stream"  # no request body; object data is streamed out
 
 
 class Access(Protocol):
-    """Who may do what (node.s3.authorization.access)."""
+    """Authorizes requests. Implemented in node.s3.authorization.access."""
 
     async def rules(self, bucket: str, *, deadline: float) -> BucketRules: ...
     async def rules_of(self, info: BucketInfo, *, deadline: float) -> BucketRules: ...
@@ -53,19 +55,20 @@ class Access(Protocol):
 
 @dataclass(frozen=True, kw_only=True)
 class Services:
-    """The dependencies of handlers. `store`, `identity` and `access` raise Unavailable until the node is ready."""
+    """The dependencies and settings that handlers use."""
 
     get_store: Callable[[], ObjectStore]
     get_identity: Callable[[], Identity]
+    make_access: Callable[[ObjectStore, Identity], Access]
     forms: Bulkhead
     clock: Clock
     rng: Rng
     region: str
     domain: str
     website_domain: str
-    webhooks: frozenset[str]  # by name
-    replication_targets: frozenset[str]  # by name
-    storage_classes: frozenset[str]  # beside STANDARD
+    webhooks: frozenset[str]
+    replication_targets: frozenset[str]
+    storage_classes: frozenset[str]  # in addition to STANDARD
     lifecycle_day_s: float
     host_id: str
     trusted_proxies: tuple[str, ...]
@@ -80,11 +83,11 @@ class Services:
 
     @cached_property
     def access(self) -> Access:
-        return Access(self.store, self.identity)
+        return self.make_access(self.store, self.identity)
 
 
 class Request:
-    """One request: filled by routing, then by authentication. Header names in lower case."""
+    """One S3 request, filled in by routing and then by authentication. Header names are in lower case."""
 
     __slots__ = (
         "auth",
@@ -148,23 +151,23 @@ class Request:
         self.bucket = ""
         self.key = ""
         self.virtual_host = False
-        self.known: BucketInfo | None = None  # see `info`
+        self.known: BucketInfo | None = None  # cached by `info`
         self.operation: Operation | None = None
         self.deadline = 0.0
         self.auth: Authenticated | None = None
         self.caller: Caller | None = None
         self.document = b""
         self.context: dict[str, Any] = {}
-        self.common: list[tuple[bytes, bytes]] = []  # headers of the answer, whatever it will be
+        self.common: list[tuple[bytes, bytes]] = []  # headers for any response, including errors
 
     @property
     def owner(self) -> str:
-        """The name under which the caller owns what it makes."""
+        """The owner name for resources that the caller creates."""
         assert self.caller is not None, "authentication comes first"
         return self.caller.owner
 
     async def info(self) -> BucketInfo:
-        """The bucket, as this node knew it when the request first asked. NoSuchBucket."""
+        """Returns the bucket's settings, which are cached for the request. Raises NoSuchBucket."""
         if self.known is None:
             self.known = await self.store.known_bucket(self.bucket, deadline=self.deadline)
         return self.known
@@ -172,10 +175,7 @@ class Request:
     async def allow(
         self, action: str, bucket: str, key: str | None = None, version: str | None = None
     ) -> None:
-        """Check a permission of the caller; raises AuthError("AccessDenied").
-
-        `version`: of the key, as a client names it; None: the one that the request's query names.
-        """
+        """Raises AuthError unless the caller may perform `action`. If `version` is None, the query's is used."""
         await self.services.access.check(self, action, bucket, key, version)
 
 
@@ -198,13 +198,12 @@ Handler = Callable[[Request], Awaitable[Reply]]
 
 @dataclass(frozen=True, kw_only=True)
 class Operation:
-    """One row of the operation table.
+    """One entry of the operation table.
 
-    `query`: keys (or key=value) that must be there; `headers` likewise. `optional`: further query keys
-    the operation knows. `policy` names its row in node.guard.policy.S3_OPERATIONS. `note` is for the
-    published table: what of the operation is not done. `authorizes_itself`: the handler checks the
-    permission, since it depends on the document. `conditions`: what policies may ask of the document, which is read
-    before they are asked then. `slow`: its answer, a document, may take longer than clients wait
+    `query` and `headers` are required for a match (a key, or key=value); `optional` lists its other query
+    parameters. `policy` is its name in node.guard.policy.S3_OPERATIONS. `note` appears in the compatibility page.
+    `authorizes_itself` means that the handler checks the permission. `conditions` extracts condition keys from the
+    body, which is then read before authorization. `slow` means that the response may take longer than clients wait
     for a first byte.
     """
 
@@ -230,9 +229,9 @@ class Operation:
         return frozenset(item.partition("=")[0] for item in self.query)
 
 
-def xml_reply(text: str, *, status: int = 200) -> Reply:
-    return Reply(
-        status=status,
-        headers=[(b"Content-Type", b"application/xml")],
-        body=text.encode("utf-8"),
-    )
+def xml_reply(root: str, *content: Content, namespace: str = NAMESPACE) -> Reply:
+    return document_reply(element(root, *content, attributes={"xmlns": namespace}))
+
+
+def document_reply(document: Xml) -> Reply:
+    return Reply(headers=[(b"Content-Type", b"application/xml")], body=document.encode())

@@ -1,4 +1,4 @@
-"""A bucket's website configuration: which document a path means, and where a visitor is sent instead."""
+"""Parses a bucket's website configuration: its index document, error document and redirect rules."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from xml.etree.ElementTree import Element
 from node.errors import CodedError
 from node.s3.messages import codec, documents, grammar
 
-WEBSITE = "website"  # the bucket's setting
+WEBSITE = "website"  # name of the bucket setting
 MAX_RULES = 50
 GRAMMAR = {
     "WebsiteConfiguration": "ErrorDocument? IndexDocument? RedirectAllRequestsTo? RoutingRules?",
@@ -29,16 +29,16 @@ _HOST = re.compile(r"[A-Za-z0-9._-]{1,253}(:\d{1,5})?")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Redirect:
-    """Where visitors are sent. Without `host` or `protocol` these stay as they are."""
+    """A redirect target. An empty `host` or `protocol` keeps that of the request."""
 
     host: str = ""
     protocol: str = ""
     status: int = 301
-    key: str | None = None  # in place of the whole key
-    prefix: str | None = None  # in place of the prefix that the rule asks for
+    key: str | None = None  # replaces the whole key
+    prefix: str | None = None  # replaces the prefix that the rule matched
 
     def location(self, key: str, matched: str, own_host: str) -> str:
-        """The Location for a visitor of `key`, whose prefix `matched` the rule asked for."""
+        """Returns the Location for a request for `key`, of which the rule matched the prefix `matched`."""
         if self.key is not None:
             target = _target(self.key, "")
         elif self.prefix is not None:
@@ -53,7 +53,7 @@ class Redirect:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """One RoutingRule. `error`: the status it is for, 0 for requests that have not failed."""
+    """One RoutingRule. `error` is the HTTP status that it applies to, or 0 if it applies before the lookup."""
 
     prefix: str
     error: int
@@ -62,7 +62,7 @@ class Rule:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Site:
-    """A checked configuration."""
+    """A validated website configuration."""
 
     index: str = ""
     error_key: str = ""
@@ -70,21 +70,21 @@ class Site:
     rules: tuple[Rule, ...] = ()
 
     def rule(self, key: str, error: int) -> Rule | None:
-        """The first one that fits."""
+        """Returns the first matching rule."""
         fits = (rule for rule in self.rules if rule.error == error and key.startswith(rule.prefix))
         return next(fits, None)
 
 
 def path_of(key: str) -> str:
-    """A key as the path of a URL. One that begins with a slash must not look like another host."""
+    """Returns a key as a URL path. A leading slash is escaped, so that the path cannot name another host."""
     path = codec.percent_encode(key)
     return f"/%2F{path[1:]}" if path.startswith("/") else f"/{path}"
 
 
 def _target(replacement: str, rest: str) -> str:
-    """Returns the URL path for a rule's replacement, followed by the rest of the visitor's key.
+    """Returns the URL path for a rule's replacement, followed by the rest of the requested key.
 
-    A `?` or `#` in the replacement starts a query or a fragment, as on AWS. The visitor's key is always escaped.
+    A `?` or `#` in the replacement starts a query or a fragment, as on AWS. The requested key is always escaped.
     """
     start = re.search("[?#]", replacement)
     if start is None:
@@ -95,12 +95,12 @@ def _target(replacement: str, rest: str) -> str:
 
 @lru_cache(maxsize=256)
 def site_of(text: str) -> Site:
-    """The site of a configuration as it is kept."""
+    """Parses a stored configuration."""
     return checked(documents.parse(text.encode(), "WebsiteConfiguration"))
 
 
 def checked(document: Element) -> Site:
-    """The site that a document of the right grammar describes. InvalidArgument, InvalidRequest."""
+    """Validates a document that matches GRAMMAR and returns its site. Raises InvalidArgument or InvalidRequest."""
     parts = {documents.local(part.tag): part for part in document}
     everything = parts.get("RedirectAllRequestsTo")
     if everything is not None:
@@ -142,7 +142,7 @@ def _redirect(element: Element) -> Redirect:
     host, protocol = values.get("HostName", ""), values.get("Protocol", "")
     status = values.get("HttpRedirectCode", "301").strip()
     if not values:
-        raise _wrong("A Redirect must say what it changes")
+        raise _wrong("Redirect must contain at least one element")
     if "HostName" in values and not _HOST.fullmatch(host):
         raise _wrong("The HostName of a redirect must be a host name, without protocol and path")
     if protocol not in ("", "http", "https"):

@@ -1,0 +1,1 @@
+"""Handlers for IAM and STS actions, one module per resource type."""

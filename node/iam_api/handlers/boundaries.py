@@ -1,4 +1,4 @@
-"""Permissions boundaries of users and roles: a policy that has to allow as well what others allow."""
+"""IAM actions on permissions boundaries, which limit the permissions of a user or role."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from node.iam_api.types import Call
 
 
 def requested_boundary(call: Call, directory: Directory) -> str:
-    """The name of the policy that the request gives as a boundary, "" when it gives none."""
+    """Returns the name of the policy in the PermissionsBoundary parameter, or "" if there is none."""
     arn = call.get("PermissionsBoundary")
     return by_arn(directory, arn).name if arn else ""
 

@@ -1,4 +1,4 @@
-"""Groups and who is in them."""
+"""IAM actions on groups and their members."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ async def remove_user(call: Call) -> None:
 
 
 async def update(call: Call) -> None:
-    """Another name, or another path."""
+    """Changes the group's name or path."""
     name = call["GroupName"]
 
     def change(directory: Directory) -> Directory:

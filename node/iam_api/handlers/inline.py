@@ -1,4 +1,4 @@
-"""Policies inside a user, a group or a role. The parameter that is there says which."""
+"""IAM actions on the inline policies of users, groups and roles."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from node.iam_api.types import Call
 
 
 def holder_name(call: Call) -> dict[str, Any]:
-    """The arguments by which iam.directory finds a holder."""
+    """Returns the keyword argument by which iam.directory looks up the user, group or role that the request names."""
     kinds = (("UserName", "user"), ("GroupName", "group"), ("RoleName", "role"))
     return {kind: call[name] for name, kind in kinds if name in call.given}
 

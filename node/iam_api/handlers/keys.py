@@ -1,4 +1,4 @@
-"""Access keys of users; of the account itself where its owner asks and names no user."""
+"""IAM actions on access keys. If an account owner names no user, they apply to the account's own keys."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def _is_owners(call: Call) -> bool:
 
 
 async def create(call: Call) -> Element:
-    """The secret is in this answer and in no other."""
+    """Creates an access key. This is the only response that contains its secret."""
     key = call.identity.changes.new_key()
     if _is_owners(call):
         name = call.caller.name
@@ -48,7 +48,7 @@ async def list_keys(call: Call) -> Element:
 
 
 async def last_used(call: Call) -> Element:
-    """Of any key in the caller's account, the owner's own ones among them."""
+    """Returns the last use of any key in the caller's account, including the owner's keys."""
     wanted = call["AccessKeyId"]
     names = {key: user.name for key, (user, _) in call.identities.key_index.items()}
     for account in call.directory.accounts:
@@ -111,7 +111,7 @@ def _element(user: str, key: AccessKey) -> Element:
 
 
 def _owned(directory: Directory, user: str, key: str) -> str:
-    """The key's id, when it belongs to this user."""
+    """Returns the key's id. Raises NoSuchAccessKey unless it belongs to the user."""
     ops.holder_of(directory, user=user)
     found = directory.key_index.get(key)
     if found is None or found[0].name != user:

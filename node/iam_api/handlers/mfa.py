@@ -1,4 +1,4 @@
-"""Virtual MFA devices: authenticator apps, whose codes prove more than an access key does."""
+"""IAM actions on virtual MFA devices (authenticator apps), and MFA code verification for STS."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from node.iam_api.types import Call
 
 
 def device_name(call: Call) -> str:
-    """The name of the device whose ARN is the serial number."""
+    """Returns the name of the device whose ARN is the SerialNumber parameter."""
     serial: str = call["SerialNumber"]
     name = serial.rpartition("/")[2]
     for device in call.identities.mfa_devices:
@@ -28,7 +28,7 @@ def serial_number(directory: Directory, device: MfaDevice) -> str:
 
 
 async def create(call: Call) -> Element:
-    """The secret is in this answer and in no other."""
+    """Creates a device. This is the only response that contains its seed."""
     device = MfaDevice(
         name=call["VirtualMFADeviceName"],
         path=call.get("Path", "/"),
@@ -74,7 +74,7 @@ async def deactivate(call: Call) -> None:
 
 
 async def of_user(call: Call) -> Element:
-    """Of the caller where no user is named; the root and owners of accounts have none."""
+    """Lists the devices of a user, by default the caller. Root and account owners have none."""
     above = call.caller.principal.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER)
     name = None if above and "UserName" not in call.given else call.user_name
     found, rest = responses.page(
@@ -120,16 +120,16 @@ def _element(directory: Directory, device: MfaDevice) -> Element:
 
 
 async def verify_code(call: Call) -> float:
-    """When the caller gave the code of its device with this request; 0.0: it gave none."""
+    """Verifies the request's MFA code and returns the time of verification, or 0.0 if there is no code."""
     if "SerialNumber" not in call.given and "TokenCode" not in call.given:
         return 0.0
     principal = call.caller.principal
     if principal.kind is not PrincipalKind.USER:
-        raise Refused("AccessDenied", "Only users have MFA devices.")
+        raise Refused("AccessDenied", "Only IAM users can have MFA devices.")
     if not call.get("SerialNumber") or not call.get("TokenCode"):
-        raise Refused("ValidationError", "SerialNumber and TokenCode belong together.")
+        raise Refused("ValidationError", "SerialNumber and TokenCode must be specified together.")
     try:
-        return await call.identity.second_factors.prove(
+        return await call.identity.second_factors.verify(
             call.account,
             principal.name,
             device_name(call),
@@ -139,6 +139,6 @@ async def verify_code(call: Call) -> float:
     except (Refused, WrongCode, NoSuchMfaDevice):
         raise Refused(
             "AccessDenied",
-            "MultiFactorAuthentication failed: no device of the caller shows this code now, or it was used before. "
-            "Wait for the next one.",
+            "MultiFactorAuthentication failed: the code is not valid for the caller's "
+            "device, or was already used. Wait for the next code.",
         ) from None

@@ -1,4 +1,4 @@
-"""Managed policies, their versions, and who has them."""
+"""IAM actions on managed policies, their versions and their attachments."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from node.iam_api.types import Call
 
 
 def by_arn(directory: Directory, arn: str) -> Policy:
-    """The policy of exactly this ARN, or NoSuchPolicy."""
+    """Returns the policy with exactly this ARN. Raises NoSuchPolicy."""
     policy = directory.policy_index.get(arn.rpartition("/")[2])
     if policy is None or responses.policy_arn(directory, policy) != arn:
         raise NoSuchPolicy(arn)
@@ -172,7 +172,7 @@ async def versions(call: Call) -> Element:
     return {"Versions": [_element(policy, each, with_document=False) for each in found], **rest}
 
 
-# ---- who has them -----------------------------------------------------------------------------------
+# ---- attachments ----
 
 
 async def attach(call: Call) -> None:
@@ -208,7 +208,7 @@ async def attached(call: Call) -> Element:
 
 
 def _used(by: Holder, usage: str) -> tuple[str, ...]:
-    """The names of managed policies that somebody has, for its permissions, as its boundary, or ("") both."""
+    """Returns the names of an identity's managed policies that match a PolicyUsageFilter ("" matches all)."""
     boundary = (by.boundary,) if not isinstance(by, Group) and by.boundary else ()
     if usage == "PermissionsBoundary":
         return boundary
@@ -216,7 +216,7 @@ def _used(by: Holder, usage: str) -> tuple[str, ...]:
 
 
 async def entities(call: Call) -> Element:
-    """Users, groups and roles in one listing, whose pages go through them in this order."""
+    """Lists the users, then the groups, then the roles that use a policy, with pagination across all three."""
     directory = call.identities
     policy, prefix = by_arn(directory, call["PolicyArn"]), call.get("PathPrefix")
     wanted = call.get("EntityFilter")

@@ -1,4 +1,4 @@
-"""Identity providers: OpenID Connect issuers whose tokens may take on roles."""
+"""IAM actions on OpenID Connect identity providers, whose tokens can be used to assume roles."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ async def _change_clients(call: Call, *, add: tuple[str, ...]) -> None:
 
 
 async def delete(call: Call) -> None:
-    """What is gone already is fine, as at AWS."""
+    """Deletes a provider. As on AWS, deleting one that does not exist succeeds."""
     arn = call["OpenIDConnectProviderArn"]
 
     def remove(directory: Directory) -> Directory:

@@ -1,4 +1,4 @@
-"""Roles: who may take them on, and for how long."""
+"""IAM actions on roles and their trust policies."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ async def list_roles(call: Call) -> Element:
 
 
 async def update(call: Call) -> Element:
-    """The longest session goes back to its default where none is given, as at AWS; the description stays."""
+    """Updates a role. As on AWS, an omitted MaxSessionDuration is reset and an omitted Description is kept."""
     given = {"description": call["Description"]} if "Description" in call.given else {}
     await _change(call, max_session_s=call.get("MaxSessionDuration", 3600), **given)
     return {}
@@ -70,7 +70,7 @@ async def describe(call: Call) -> Element:
 
 
 async def update_trust(call: Call) -> None:
-    """Whoever has the names in it now is meant from now on, also where the text stays the same."""
+    """Replaces the trust policy and resolves its principal names again, even if the text is unchanged."""
     await _change(call, trust=call["PolicyDocument"], principals=None)
 
 

@@ -1,4 +1,4 @@
-"""STS: who asks, and temporary credentials."""
+"""STS actions: caller identity and temporary credentials."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import msgspec
 
 from iam import decide
 from iam.document import PolicyKind
-from iam.effects import parse_new
 from iam.evaluate import Decision, Request, evaluate, load
 from iam.model import Directory, PrincipalKind, Role, iam_arn
+from iam.new_policies import parse_new
 from iam.session import MAX_TOKEN_BYTES, Session
 from node.iam_api import responses
 from node.iam_api.errors import Refused
@@ -20,7 +20,7 @@ from node.iam_api.types import Call, request_tags, resource_tags
 from node.identity.openid import Claims
 from node.identity.sessions import assumed_arn
 
-_HOUR_S = 3600  # the longest session of a root, and of a role taken on by a session
+_HOUR_S = 3600  # maximum session duration for root and for role chaining
 _TAG = "aws:PrincipalTag/"
 _DEFAULT_TOKEN_S = 12 * _HOUR_S
 
@@ -67,7 +67,7 @@ async def assume_role(call: Call) -> Element:
         decide.may_assume(call.directory, principal, account, role, context, action)
         for action in _needed("sts:AssumeRole", tags)
     ):
-        # The same answer whether there is such a role or not: names of another account are its own.
+        # The error does not reveal whether the role exists, since it may belong to another account.
         raise Refused(
             "AccessDenied",
             f"User: {principal.arn} is not authorized to perform: sts:AssumeRole on resource: "
@@ -80,7 +80,7 @@ async def assume_role(call: Call) -> Element:
 async def assume_role_with_web_identity(call: Call) -> Element:
     account, role = _role(call)
     identities = call.directory.identities.get(account)
-    token = await call.issuers.prove(
+    token = await call.issuers.verify(
         call["WebIdentityToken"],
         identities.provider_index if identities is not None else {},
         deadline=call.deadline,
@@ -116,11 +116,11 @@ async def assume_role_with_web_identity(call: Call) -> Element:
     }
 
 
-# ---- parts ------------------------------------------------------------------------------------------
+# ---- helpers ----
 
 
 def _role(call: Call) -> tuple[str, Role | None]:
-    """The account and the role that the ARN names."""
+    """Returns the account and the role that RoleArn names."""
     arn: str = call["RoleArn"]
     account = arn.split(":")[4] if arn.count(":") >= 5 else ""
     identities = call.directory.identities.get(account)
@@ -135,10 +135,7 @@ def _needed(action: str, tags: Claims) -> tuple[str, ...]:
 
 
 def _session_tags(call: Call) -> tuple[Claims, tuple[str, ...]]:
-    """The tags that the session is to have, and which of them go on to the roles that it takes on.
-
-    Those that the caller's own session hands on are among them, as they are.
-    """
+    """Returns the new session's tags and its transitive tag keys, including those inherited from the caller."""
     session = call.caller.principal.session
     inherited_keys = () if session is None else session.transitive
     inherited = {} if session is None else {n: session.claims[_TAG + n] for n in inherited_keys}
@@ -147,16 +144,20 @@ def _session_tags(call: Call) -> tuple[Claims, tuple[str, ...]]:
         {name.lower() for name in given} & {name.lower() for name in inherited_keys}
     ):
         raise Refused(
-            "InvalidParameterValue", f"Transitive tags keep their value: {', '.join(taken)}"
+            "InvalidParameterValue",
+            f"Inherited transitive tags cannot be overridden: {', '.join(taken)}",
         )
     wanted: tuple[str, ...] = call.get("TransitiveTagKeys") or ()
     if missing := sorted({*wanted} - {*given, *inherited_keys}):
-        raise Refused("ValidationError", f"There are no such tags: {', '.join(missing)}")
+        raise Refused(
+            "ValidationError",
+            f"TransitiveTagKeys names tags that are not set: {', '.join(missing)}",
+        )
     return {**given, **inherited}, tuple(dict.fromkeys((*inherited_keys, *wanted)))
 
 
 def _principal_tags(tags: Claims) -> Claims:
-    """They come before the role's own tags of the same name."""
+    """Returns session tags as condition keys. They override role tags of the same name."""
     return {_TAG + name: value for name, value in tags.items()}
 
 

@@ -1,4 +1,4 @@
-"""What policies would decide, without doing it."""
+"""IAM policy simulation: evaluates policies without performing the actions."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from node.iam_api.errors import Refused
 from node.iam_api.responses import Element
 from node.iam_api.types import Call
 
-MAX_SIMULATED_REQUESTS = 500  # decisions of one simulation
+MAX_SIMULATED_REQUESTS = 500  # combinations of action and resource per call
 
 
 async def custom(call: Call) -> Element:
@@ -20,7 +20,7 @@ async def custom(call: Call) -> Element:
 
 
 async def principal(call: Call) -> Element:
-    """Of a user (with its groups), a group or a role of the caller's account."""
+    """Simulates the policies of a user (including their groups), group or role in the caller's account."""
     arn, directory = call["PolicySourceArn"], call.identities
     holder = _by_arn(directory, arn)
     if isinstance(holder, Group):
@@ -61,11 +61,14 @@ def _simulated(
     actions: Sequence[str] = call["ActionNames"]
     resources: Sequence[str] = call.get("ResourceArns") or ("*",)
     if len(actions) * len(resources) > MAX_SIMULATED_REQUESTS:
-        raise Refused("InvalidInput", f"ask for {MAX_SIMULATED_REQUESTS} decisions at the most")
+        raise Refused(
+            "InvalidInput",
+            f"A simulation can evaluate at most {MAX_SIMULATED_REQUESTS} combinations of action and resource.",
+        )
     every = [*policies, *(load(text) for text in call.get("PolicyInputList") or ())]
     if call.get("ResourcePolicy"):
         every.append(load(call["ResourcePolicy"], PolicyKind.RESOURCE))
-    if call.get("PermissionsBoundaryPolicyInputList"):  # in the place of the one that is there
+    if call.get("PermissionsBoundaryPolicyInputList"):  # replaces the stored boundary
         boundary = [load(text) for text in call["PermissionsBoundaryPolicyInputList"]]
     context = {
         entry.get("ContextKeyName", ""): entry.get("ContextKeyValues", ())

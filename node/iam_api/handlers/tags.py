@@ -1,4 +1,4 @@
-"""Tags of users, roles and policies. Policies may ask for those of users and roles (aws:PrincipalTag)."""
+"""IAM actions on the tags of users, roles and policies. User and role tags appear in aws:PrincipalTag."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Users, and what concerns the account as a whole."""
+"""IAM actions on users, and on the account's summary and alias."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ async def list_users(call: Call) -> Element:
 
 
 async def update(call: Call) -> None:
-    """Another name, or another path. Policies that name the user by its ARN are not changed."""
+    """Changes the user's name or path. Policies that contain the user's ARN are not updated."""
     name = call["UserName"]
 
     def change(directory: Directory) -> Directory:
@@ -117,7 +117,7 @@ async def summary(call: Call) -> Element:
 
 
 async def create_alias(call: Call) -> None:
-    """An account has one alias; a new one takes the place of the former."""
+    """Sets the account's alias, replacing any previous one."""
     await call.identity.changes.set_account_alias(
         call.account, call["AccountAlias"], deadline=call.deadline
     )
@@ -130,7 +130,7 @@ async def delete_alias(call: Call) -> None:
 
 
 def empty_listing(element: str) -> Handler:
-    """Users have none of these here; whoever deletes a user asks for them first."""
+    """Returns a handler that lists no credentials of an unsupported type. Clients call it before deleting a user."""
 
     async def none(call: Call) -> Element:
         ops.holder_of(call.identities, user=call.user_name)
@@ -140,11 +140,11 @@ def empty_listing(element: str) -> Handler:
 
 
 async def login_profile(call: Call) -> None:
-    """Nobody has a password: the console takes access keys."""
+    """Raises NoSuchEntity: users have no passwords, because the console signs in with access keys."""
     raise Refused("NoSuchEntity", f"Login Profile for User {call.user_name} cannot be found.")
 
 
 async def aliases(call: Call) -> Element:
-    """The alias of an account, else its name; the first one has no name."""
+    """Returns the account's alias, or else its name. The default account has no name."""
     name = call.identities.alias or call.identities.owner
     return {"AccountAliases": [name] if name else [], "IsTruncated": False}

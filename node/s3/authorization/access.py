@@ -1,8 +1,8 @@
-"""Who may do what: the identity's policies and what the bucket itself says, decided in one place.
+"""Authorizes S3 requests against identity policies, the bucket policy and ACLs.
 
-Order of AWS: an explicit deny anywhere wins; then any allow; then the bucket's and the object's ACL, where ACLs are
-in force; else no. What a bucket says is parsed once for each generation of its document, and a bucket that says
-nothing costs a look at what this node remembers. Root is asked nothing, so that no policy can lock everybody out.
+The order is that of AWS: an explicit deny wins, then any allow, then the bucket and object ACLs if they are
+enabled. Everything else is denied. A bucket's rules are parsed once per generation, and a bucket without settings
+costs one cache lookup. Root is never evaluated, so no policy can lock out all users.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from node.buckets.encryption import default_of
 from node.errors import CodedError, IsDeleteMarker, NoSuchKey, NoSuchVersion, Unavailable
 from node.model.buckets import BucketInfo
 from node.model.grants import ACL
-from node.objects.api import ObjectStore
+from node.objects.store import ObjectStore
 from node.protocol.record import Record
 from node.s3 import cors
 from node.s3.authorization import acl, principals, requester_pays
@@ -40,11 +40,11 @@ from node.s3.replies import requested_version
 if TYPE_CHECKING:
     from node.s3.types import Request
 
-# Settings of a bucket.
+# Names of bucket settings.
 PUBLIC_ACCESS_BLOCK, CORS = "publicAccessBlock", "cors"
 OWNERSHIP = "ownershipControls"
 
-# What a permission of a list stands for.
+# The ACL permission that grants each action.
 _BY_BUCKET_ACL = {
     "s3:ListBucket": "READ",
     "s3:ListBucketVersions": "READ",
@@ -71,7 +71,7 @@ _WITHOUT_BUCKET = frozenset({"s3:ListAllMyBuckets", "s3:CreateBucket", "s3:TagRe
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """What is asked for: a bucket (`key` None), or an object's version ("": the current one)."""
+    """The resource of a request: a bucket (`key` is None) or an object version ("" is the current one)."""
 
     bucket: str
     key: str | None = None
@@ -82,7 +82,7 @@ class Target:
         return f"arn:aws:s3:::{self.bucket or '*'}{'' if self.key is None else '/' + self.key}"
 
 
-# What a list grants, said as a policy.
+# Stands in for an ACL grant during policy evaluation.
 _ACL_AS_POLICY = load(
     '{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::*"}}',
     PolicyKind.RESOURCE,
@@ -91,12 +91,12 @@ _ACL_AS_POLICY = load(
 
 @lru_cache(maxsize=1024)
 def _default_rules(owner: str) -> BucketRules:
-    """What a bucket without settings says: whose it is."""
+    """Returns the rules of a bucket that has no settings."""
     return BucketRules(owner=owner)
 
 
 class Access:
-    """Decides requests. Raises AuthError("AccessDenied"), NoSuchBucket, or Unavailable: never one for another."""
+    """Authorizes S3 requests. Raises AuthError, NoSuchBucket or Unavailable, and never substitutes one for another."""
 
     def __init__(self, store: ObjectStore, identity: Identity) -> None:
         self._store = store
@@ -123,8 +123,8 @@ class Access:
         if text is not None:
             try:
                 document = parse(text, PolicyKind.RESOURCE)
-            except MalformedPolicy as error:  # written by a newer version: neither yes nor no
-                problem = f"the policy of {info.name} cannot be read here: {error}"
+            except MalformedPolicy as error:  # written by a newer version: neither allow nor deny
+                problem = f"this node cannot parse the policy of {info.name}: {error}"
                 raise Unavailable(problem) from error
             ids = await principals.resolve_ids(
                 self._store, self._identity, info, document, deadline
@@ -143,7 +143,7 @@ class Access:
         )
 
     async def cors_headers(self, request: Request) -> list[tuple[bytes, bytes]]:
-        """For the answer to a request that a page of another site sent."""
+        """Returns the CORS response headers for a cross-origin request."""
         origin = request.headers["origin"]
         if cors.is_presigned_origin(request.query, origin):
             return cors.PRESIGNED_RULE.headers_for(origin, ())
@@ -156,7 +156,7 @@ class Access:
     async def check(
         self, request: Request, action: str, bucket: str, key: str | None, version: str | None
     ) -> None:
-        """Whether the caller may do `action` there. `version` None: the one that the request's query names."""
+        """Raises AuthError unless the caller may perform `action`. If `version` is None, the query's is used."""
         caller = request.caller
         assert caller is not None, "authentication comes first"
         if caller.is_root:
@@ -178,25 +178,25 @@ class Access:
             requester_pays.check_agreed(request)
         if await self._allows(request, rules, action, target):
             if action in POLICY_ACTIONS and self._is_other_account(caller, rules.owner):
-                # Who might change what others may do would own the bucket in all but name.
+                # Another account that could change the policy would effectively own the bucket.
                 raise CodedError(
                     "MethodNotAllowed",
-                    "The specified method is not allowed against this resource: a bucket's policy is for the "
-                    "account that owns it.",
+                    "The specified method is not allowed against this resource: only the "
+                    "account that owns a bucket can manage its policy.",
                     Method=request.method,
                 )
             if charged:
                 requester_pays.add_charged_header(request)
             return
         if action in _BY_OBJECT_ACL and target.key is not None and not _writes_data(request):
-            # Who could list it may learn that it is not there.
+            # A caller who may list the key may learn that it does not exist.
             request.context = {**request.context, "s3:prefix": target.key}
             if await self._allows(request, rules, "s3:ListBucket", Target(bucket)):
-                await self._head(target, request.deadline)  # NoSuchKey
+                await self._head(target, request.deadline)  # raises NoSuchKey
         raise AuthError("AccessDenied", "Access Denied")
 
     async def check_new(self, request: Request, action: str) -> None:
-        """The same for a bucket that is being made: it says nothing itself yet."""
+        """Authorizes `action` on a bucket that is being created and therefore has no rules yet."""
         caller = request.caller
         assert caller is not None, "authentication comes first"
         if not caller.is_root and not await self._allows(
@@ -205,7 +205,7 @@ class Access:
             raise AuthError("AccessDenied", "Access Denied")
 
     async def may_list(self, request: Request, info: BucketInfo) -> bool:
-        """Whether the caller may list what is in a bucket, of which this was read just now."""
+        """Returns whether the caller may list the objects of the bucket that `info` describes."""
         assert request.caller is not None
         if request.caller.is_root:
             return True
@@ -221,7 +221,7 @@ class Access:
         return False
 
     async def check_owner(self, request: Request) -> None:
-        """Whether the caller is of the account that owns the bucket, whatever policies give to others."""
+        """Raises AuthError unless the caller belongs to the bucket owner's account, regardless of policies."""
         caller = request.caller
         assert caller is not None
         rules = await self.rules(request.bucket, deadline=request.deadline)
@@ -229,7 +229,7 @@ class Access:
             raise AuthError("AccessDenied", "Access Denied")
 
     async def check_expected(self, request: Request, bucket: str, expected: str) -> None:
-        """Whether the bucket is of the owner whom the client expects."""
+        """Raises AuthError unless the bucket's owner is the one that the client expects."""
         info = await self._store.head_bucket(bucket, deadline=request.deadline)
         account = self._identity.account_of(info.owner)
         if expected not in (account, owner_shown(info.owner), canonical_id(info.owner)):
@@ -252,7 +252,7 @@ class Access:
             decision is Decision.IMPLICIT_DENY
             and acls_enabled
             and await self._granted(request, rules, action, target)
-            # A permissions boundary and the policy of a session are above lists.
+            # Permissions boundaries and session policies also limit ACL grants.
             and await self._decide(
                 request, replace(rules, policy=_ACL_AS_POLICY), action, target, ""
             )
@@ -260,14 +260,14 @@ class Access:
         )
 
     def _is_other_account(self, caller: Caller, owner: str) -> bool:
-        """Whether the caller is of another account than the bucket."""
+        """Returns whether the caller is anonymous or belongs to an account other than the owner's."""
         account_of = self._identity.account_of
         return caller.anonymous or account_of(caller.owner) != account_of(owner)
 
     async def _decide(
         self, request: Request, rules: BucketRules, action: str, target: Target, owner: str
     ) -> Decision:
-        """`owner`: of what is asked for, which may be an object that another account wrote."""
+        """Evaluates the policies. `owner` owns the resource, which may be an object written by another account."""
         context: dict[str, Any] = {**request.context}
         if rules.owner:
             account = self._identity.account_of(rules.owner)
@@ -301,12 +301,12 @@ class Access:
     async def _granted(
         self, request: Request, rules: BucketRules, action: str, target: Target
     ) -> bool:
-        """By the bucket's list, or the object's."""
+        """Returns whether the bucket's or the object's ACL grants the action."""
         callers = _names_of(request, ignore_public="IgnorePublicAcls" in rules.blocked)
         owner_id = canonical_id(rules.owner)
         permission = _BY_BUCKET_ACL.get(action, "")
         if action in ("s3:PutObjectAcl", "s3:PutObjectTagging") and _writes_data(request):
-            permission = "WRITE"  # who may write an object owns it, and describes it
+            permission = "WRITE"  # the writer owns the new object and may set its ACL and tags
         if permission:
             return acl.allows(rules.acl, owner_id, permission, callers)
         if target.key is None or action not in _BY_OBJECT_ACL:
@@ -318,7 +318,7 @@ class Access:
         return acl.allows(text, canonical_id(owner), _BY_OBJECT_ACL[action], callers)
 
     async def _version(self, target: Target, deadline: float) -> Record | None:
-        """The target's record, if it is there."""
+        """Returns the target's record, or None if it does not exist."""
         try:
             return await self._head(target, deadline)
         except (NoSuchKey, NoSuchVersion, IsDeleteMarker):
@@ -331,12 +331,12 @@ class Access:
 
 
 def _names_of(request: Request, *, ignore_public: bool) -> frozenset[str]:
-    """The grantees that the caller is."""
+    """Returns the ACL grantees that match the caller."""
     caller = request.caller
     assert caller is not None
     if caller.anonymous:
         return frozenset() if ignore_public else frozenset({acl.ALL_USERS})
-    # What is granted to an account is for its policies to hand on to its users and roles.
+    # A grant to an account reaches its users and roles only through the account's own policies.
     mine = frozenset({canonical_id(request.owner)} if caller.speaks_for_owner else ())
     return mine if ignore_public else mine | acl.PUBLIC
 
@@ -352,8 +352,9 @@ def _cors_rules(text: str | None) -> tuple[cors.Rule, ...]:
 
 
 def ownership_of(settings: Mapping[str, str]) -> str:
-    """What a bucket's OwnershipControls say. "" where nobody ever set them: as ENFORCED, but a client that asks for
-    the list "private", as many always do, is not refused. Controls that were deleted leave the lists to writers.
+    """Returns the bucket's Object Ownership setting, which is WRITER after the controls were deleted.
+
+    "" means never set. It behaves like ENFORCED but accepts the ACL "private", which many clients always send.
     """
     if OWNERSHIP not in settings:
         return ""
@@ -361,5 +362,5 @@ def ownership_of(settings: Mapping[str, str]) -> str:
 
 
 def blocked_flags(text: str) -> frozenset[str]:
-    """The flags that are on in a PublicAccessBlockConfiguration as it is kept."""
+    """Returns the enabled flags of a stored PublicAccessBlockConfiguration."""
     return frozenset(_TRUE.findall(text))

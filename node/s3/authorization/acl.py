@@ -1,7 +1,7 @@
-"""Access control lists as requests give them, and what they allow.
+"""Parses and evaluates access control lists (ACLs).
 
-A user is the grantee of its own canonical id, as an account is at AWS. Lists are in force only where the bucket's
-ownership controls say so.
+Each user is a grantee with their own canonical id, as an account is on AWS. ACLs apply only if the bucket's Object
+Ownership setting enables them.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _HEADER_GRANTEE = re.compile(r'\s*(id|uri|emailAddress)\s*=\s*"?([^",]*)"?\s*')
 
 
 def allows(text: str, owner_id: str, permission: str, callers: frozenset[str]) -> bool:
-    """Whether one of the names that a caller goes by has the permission. An owner may always change the list."""
+    """Returns whether the ACL grants `permission` to one of `callers`. The owner may always read and write the ACL."""
     if owner_id in callers and permission.endswith("_ACP"):
         return True
     return any(
@@ -54,12 +54,12 @@ def allows(text: str, owner_id: str, permission: str, callers: frozenset[str]) -
 
 
 def is_public(text: str) -> bool:
-    """Whether it grants anything to everybody, or to all who have a key."""
+    """Returns whether the ACL grants anything to all users or to all authenticated users."""
     return any(grant.grantee in PUBLIC for grant in grants_of(text, ""))
 
 
 def canned_of(text: str) -> str:
-    """The canned list of an object that lets the same groups read; single users are left out."""
+    """Returns the canned ACL that gives the same groups read access. Grants to individual users are dropped."""
     readers = {
         grant.grantee
         for grant in grants_of(text, "")
@@ -75,7 +75,7 @@ def is_requested(headers: Mapping[str, str]) -> bool:
 
 
 def from_headers(headers: Mapping[str, str], owner_id: str, bucket_owner_id: str) -> str | None:
-    """The list that a write's headers ask for; None when they ask for none."""
+    """Returns the ACL that the request headers specify, or None."""
     canned = headers.get("x-amz-acl")
     granted = [name for name in _GRANT_HEADERS if name in headers]
     if canned is not None and granted:
@@ -114,7 +114,7 @@ def _header_grantee(item: str) -> str:
 
 
 def _grantee(kind: str, name: str) -> str:
-    """`kind` as the headers have it. The name is checked for its form alone."""
+    """Validates the syntax of a grantee and returns it. `kind` is id, uri or emailAddress."""
     if kind == "emailAddress":
         raise CodedError(
             "UnresolvableGrantByEmailAddress",
@@ -128,7 +128,7 @@ def _grantee(kind: str, name: str) -> str:
 
 
 def read(data: bytes, owner_id: str) -> str:
-    """The list of an AccessControlPolicy document. MalformedXML, MalformedACLError, InvalidArgument."""
+    """Parses an AccessControlPolicy document. Raises MalformedXML, MalformedACLError or InvalidArgument."""
     document = grammar.read(data, "AccessControlPolicy", GRAMMAR)
     lists = list(documents.children(document, "AccessControlList"))
     owners = list(documents.children(document, "Owner"))

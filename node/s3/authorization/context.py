@@ -1,4 +1,4 @@
-"""The condition keys of a request, as policies name them."""
+"""Builds the IAM condition keys of an S3 request."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ _QUERY_KEYS = (
 
 
 def condition_context(request: Request) -> dict[str, Any]:
-    """Everything that a condition may ask of this request; who the caller is, identity adds."""
+    """Returns the request's condition keys. The identity service adds those that describe the caller."""
     now_s = request.services.clock.now()
     headers = request.headers
     context: dict[str, Any] = {
@@ -84,28 +84,28 @@ def condition_context(request: Request) -> dict[str, Any]:
 
 
 def _copy_source(text: str) -> str:
-    """BUCKET/KEY, however the client has written it: a rule for a source is for all its versions."""
+    """Normalizes a copy source to BUCKET/KEY, so that a condition on it covers all its versions."""
     try:
         bucket, key, _ = wire.copy_source(text)
-    except CodedError:  # the operation says what is wrong
+    except CodedError:  # the handler reports the error
         return text
     return f"{bucket}/{key}"
 
 
 def lock_context(mode: str, until: str, hold: str, now_s: float) -> dict[str, str]:
-    """The keys for the retention and the legal hold that a request wants to set, "" for what it does not."""
+    """Returns the condition keys for the retention and legal hold that a request sets. "" means not set."""
     found = dict(
         zip((f"s3:object-lock-{name}" for name in _LOCK), (mode, until, hold), strict=True)
     )
-    with suppress(ValueError, OverflowError):  # the operation says what is wrong
-        # A day that has begun counts, so that what is asked for a moment later is still as long.
+    with suppress(ValueError, OverflowError):  # the handler reports the error
+        # Round up, so that a period does not lose a day while the request is in transit.
         days = math.ceil((parse_date(until.strip()) - now_s) / _DAY_S)
         found["s3:object-lock-remaining-retention-days"] = str(days)
     return {name: value for name, value in found.items() if value}
 
 
 def tag_context(tags: Mapping[str, str]) -> dict[str, Any]:
-    """The keys for the tags that a request wants to set."""
+    """Returns the condition keys for the tags that a request sets."""
     named = {f"s3:RequestObjectTag/{name}": value for name, value in tags.items()}
     return {"s3:RequestObjectTagKeys": list(tags), **named}
 

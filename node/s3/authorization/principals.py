@@ -1,7 +1,7 @@
-"""Whom a bucket's policy means: the ids that its names had when it was stored, kept beside it (iam.ids).
+"""Binds the principal names in a bucket policy to the ids that they had when the policy was stored (iam.ids).
 
-Older programs judge by the names, and leave the ids as they are where they replace a policy. So the ids say to which
-text they belong; a policy that has none gets them when it is read, at the latest soon after this node has started.
+Older versions evaluate names and leave the stored ids unchanged when they replace a policy, so the ids carry a
+digest of their policy text. A policy without ids gets them when it is first read, or soon after the node starts.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from iam.errors import MalformedPolicy
 from iam.model import Ids
 from node.errors import HoldfastError
 from node.model.buckets import BucketInfo
-from node.objects.api import ObjectStore
+from node.objects.store import ObjectStore
 from node.s3.ports import Identity
 
 POLICY = "policy"
@@ -24,7 +24,7 @@ PRINCIPALS = "policy-principals"
 
 
 def store_policy(settings: MutableMapping[str, str], document: Document, ids: Ids) -> None:
-    """Makes it the bucket's policy."""
+    """Stores the policy and its principal ids in the bucket's settings."""
     settings[POLICY] = document.text
     settings.pop(PRINCIPALS, None)
     if ids:
@@ -32,7 +32,7 @@ def store_policy(settings: MutableMapping[str, str], document: Document, ids: Id
 
 
 def stored_ids(info: BucketInfo) -> Ids | None:
-    """None: nobody has looked yet whom the policy means, or an older program has replaced it."""
+    """Returns the stored ids, or None if they were never resolved or an older version has replaced the policy."""
     found = json.loads(info.settings.get(PRINCIPALS, "{}"))
     if found.get("of") != _digest(info.settings.get(POLICY, "")):
         return None
@@ -46,7 +46,7 @@ def _digest(text: str) -> str:
 async def resolve_ids(
     store: ObjectStore, identity: Identity, info: BucketInfo, document: Document, deadline: float
 ) -> Ids:
-    """Whom the policy of this bucket means. Unavailable when that cannot be known now."""
+    """Returns the ids of the policy's principals, resolving and storing them if necessary. Raises Unavailable."""
     ids = stored_ids(info)
     if ids is not None:
         return ids
@@ -58,15 +58,15 @@ async def resolve_ids(
         if settings.get(POLICY) == document.text:
             store_policy(settings, document, ids)
 
-    with suppress(HoldfastError):  # then the next one who reads it does
+    with suppress(HoldfastError):  # the next reader tries again
         await store.configure_bucket(info.name, change, deadline=deadline)
     return ids
 
 
 class PrincipalIdBackfill:
-    """Once after each start, so that nobody takes the name of whom an older program's policy means.
+    """A startup job that stores principal ids for older policies, so that a reused name cannot inherit access.
 
-    The last node of an upgrade starts when the last older one has ended: it finds all that is left.
+    The last node of an upgrade starts after the last old node has stopped, so it finds all remaining policies.
     """
 
     def __init__(self, store: ObjectStore, identity: Identity) -> None:
@@ -78,11 +78,12 @@ class PrincipalIdBackfill:
         return not self._done
 
     async def run_once(self, deadline: float) -> None:
-        """Again, until every bucket could be looked at."""
+        """Checks all buckets. The job runs again until one run succeeds."""
         for info in await self._store.list_buckets(deadline=deadline):
             if POLICY not in info.settings or stored_ids(info) is not None:
                 continue
-            with suppress(MalformedPolicy):  # a newer program's, who sees to it
+            # Written by a newer version, which stores the ids itself.
+            with suppress(MalformedPolicy):
                 document = parse(info.settings[POLICY], PolicyKind.RESOURCE)
                 await resolve_ids(self._store, self._identity, info, document, deadline)
         self._done = True

@@ -1,4 +1,4 @@
-"""Whose rights count for what a bucket's replication copies: those of the role that its configuration names."""
+"""Authorizes replication with the permissions of the role that the bucket's replication configuration names."""
 
 from __future__ import annotations
 
@@ -8,24 +8,24 @@ from typing import Any
 
 from iam.evaluate import Decision
 from node.model.replication import REPLICATION
-from node.objects.api import ObjectStore
+from node.objects.store import ObjectStore
 from node.protocol.record import Kind, Record
 from node.runtime.ports import Clock
 from node.s3.authorization.access import Access
 from node.s3.messages import codec
 from node.s3.ports import Identity
 
-ROLE = f"{REPLICATION}-role"  # the bucket's setting
+ROLE = f"{REPLICATION}-role"  # name of the bucket setting
 _READING = ("s3:GetObjectVersionForReplication", "s3:GetObjectVersion")
 
 
 def role_setting(document: str, identifier: str) -> str:
-    """The setting. Older programs leave it as it is when they replace the configuration: so it says whose it is."""
+    """Returns the role id with a digest of its configuration, which older versions replace without updating it."""
     return f"{_digest(document)} {identifier}"
 
 
 def role_of(settings: Mapping[str, str]) -> str:
-    """The id of the role. "": the configuration was stored without one that there is, and copies all."""
+    """Returns the role's id, or "" if the configuration has no existing role and therefore replicates everything."""
     digest, _, identifier = settings.get(ROLE, "").partition(" ")
     return identifier if digest == _digest(settings.get(REPLICATION, "")) else ""
 
@@ -35,7 +35,7 @@ def _digest(document: str) -> str:
 
 
 class ReplicationRole:
-    """Decides for `node.object_jobs.replicator.Replicator` what may be copied."""
+    """Decides which objects `node.object_jobs.replicator.Replicator` may replicate."""
 
     def __init__(self, store: ObjectStore, identity: Identity, clock: Clock) -> None:
         self._store = store
@@ -46,12 +46,12 @@ class ReplicationRole:
     async def may_copy(
         self, bucket: str, key: str, record: Record, destination: str, *, deadline: float
     ) -> bool:
-        """node.object_jobs.replicator.ReplicationAuthorizer."""
+        """Implements `node.object_jobs.replicator.MayCopy`."""
         info = await self._store.known_bucket(bucket, deadline=deadline)
         identifier = role_of(info.settings)
         if not identifier:
             return True
-        caller = await self._identity.service_roles.take_on(identifier, deadline=deadline)
+        caller = await self._identity.service_roles.assume(identifier, deadline=deadline)
         if caller is None:
             return False
         rules = await self._access.rules(bucket, deadline=deadline)

@@ -1,4 +1,4 @@
-"""The lists of buckets and objects, and who owns what is written."""
+"""Handlers for bucket and object ACLs, and the owner and ACL of new buckets and objects."""
 
 from __future__ import annotations
 
@@ -13,11 +13,10 @@ from node.s3.authorization.access import OWNERSHIP
 from node.s3.bucket_rules import ENFORCED, PREFERRED, BucketRules
 from node.s3.handlers.configuration import OWNERSHIPS, acls_disabled, ownership_text, remove_setting
 from node.s3.handlers.steps.records import head_record, revise_record
-from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
+from node.s3.messages.grammar import XSI
 from node.s3.replies import owner_element
 from node.s3.types import Reply, Request, xml_reply
-
-_XSI = 'xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"'
+from node.xml_writer import Xml, element, fields
 
 
 async def get_bucket(request: Request) -> Reply:
@@ -33,8 +32,6 @@ async def put_bucket(request: Request) -> Reply:
 
 
 async def _store_bucket_acl(request: Request, text: str) -> None:
-    """As the bucket's list."""
-
     def change(settings: dict[str, str]) -> None:
         settings[ACL] = text
 
@@ -45,7 +42,7 @@ async def _store_bucket_acl(request: Request, text: str) -> None:
 
 
 async def reset_bucket(request: Request, text: str) -> None:
-    """A bucket's owner has created it again: as in us-east-1, its list is the one of that request."""
+    """Replaces the ACL when the owner creates an existing bucket again, as S3 does in us-east-1."""
     if text:
         rules = await request.services.access.rules(request.bucket, deadline=request.deadline)
         await _check(request, rules, text, request.owner)
@@ -75,27 +72,27 @@ async def put_object(request: Request) -> Reply:
 
 async def _reply(request: Request, text: str, owner: str) -> Reply:
     grants = [
-        f"<Grant>{await _grantee(request, grant.grantee)}<Permission>{grant.permission}</Permission></Grant>"
+        element(
+            "Grant", await _grantee(request, grant.grantee), fields(Permission=grant.permission)
+        )
         for grant in grants_of(text, canonical_id(owner))
     ]
-    return xml_reply(
-        f'{XML_DECLARATION}<AccessControlPolicy xmlns="{NAMESPACE}">{owner_element(owner)}'
-        f"<AccessControlList>{''.join(grants)}</AccessControlList></AccessControlPolicy>"
-    )
+    return xml_reply("AccessControlPolicy", owner_element(owner), fields(AccessControlList=grants))
 
 
-async def _grantee(request: Request, grantee: str) -> str:
+async def _grantee(request: Request, grantee: str) -> Xml:
     if "/" in grantee:
-        return f'<Grantee {_XSI} xsi:type="Group"><URI>{escape(grantee)}</URI></Grantee>'
-    name = await request.services.identity.name_of(grantee, deadline=request.deadline)
-    shown = f"<DisplayName>{escape(name)}</DisplayName>" if name else ""
-    return f'<Grantee {_XSI} xsi:type="CanonicalUser"><ID>{grantee}</ID>{shown}</Grantee>'
+        kind, content = "Group", fields(URI=grantee)
+    else:
+        name = await request.services.identity.name_of(grantee, deadline=request.deadline)
+        kind, content = "CanonicalUser", fields(ID=grantee, DisplayName=name or None)
+    return element("Grantee", content, attributes={"xmlns:xsi": XSI, "xsi:type": kind})
 
 
 async def _requested_acl(
     request: Request, rules: BucketRules, owner: str, bucket_owner: str
 ) -> str:
-    """The list that the request gives, in its headers or its document."""
+    """Returns the validated ACL from the request's headers or body."""
     owner_id = canonical_id(owner)
     text = acl.from_headers(request.headers, owner_id, canonical_id(bucket_owner))
     if text is not None and request.document:
@@ -107,7 +104,7 @@ async def _requested_acl(
 
 
 async def _check(request: Request, rules: BucketRules, text: str, owner: str) -> None:
-    """`owner`: of what gets the list. Owners may be listed when they are gone; others have to be there."""
+    """Validates an ACL for a resource of `owner`. Grantees must exist, except for the resource and bucket owners."""
     if rules.ownership == ENFORCED or (text and not rules.acls_in_force):
         raise CodedError("AccessControlListNotSupported", "The bucket does not allow ACLs")
     if "BlockPublicAcls" in rules.blocked and acl.is_public(text):
@@ -122,9 +119,9 @@ async def _check(request: Request, rules: BucketRules, text: str, owner: str) ->
 
 
 async def of_new_object(request: Request) -> tuple[str, dict[str, str]]:
-    """(owner, annotations) of an object that is written.
+    """Returns the owner and system metadata of a new object.
 
-    Where no lists are in force, the bucket's owner has it, and also what nobody in particular wrote.
+    The bucket owner owns it if ACLs are disabled or the writer is anonymous.
     """
     info = await request.info()
     owner = request.owner or info.owner
@@ -147,7 +144,7 @@ async def of_new_object(request: Request) -> tuple[str, dict[str, str]]:
 
 
 def of_new_bucket(request: Request) -> dict[str, str]:
-    """The settings that CreateBucket gives in its headers."""
+    """Returns the ownership and ACL settings from the CreateBucket headers."""
     headers, owner_id = request.headers, canonical_id(request.owner)
     ownership = headers.get("x-amz-object-ownership", "")
     if ownership and ownership not in OWNERSHIPS:

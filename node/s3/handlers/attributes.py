@@ -1,4 +1,4 @@
-"""What is said about an object without its bytes: GetObjectAttributes."""
+"""Handler for GetObjectAttributes."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from node.model.cold import storage_class
 from node.protocol.record import Record
 from node.s3.handlers.steps.records import head_record
 from node.s3.messages import codec, encryption
-from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import checksum_elements, checksum_type, last_modified, version_header
 from node.s3.types import Reply, Request, xml_reply
+from node.xml_writer import Content, Xml, element, fields, join
 
 _KNOWN = ("ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize")
 
@@ -35,29 +35,25 @@ async def get_attributes(request: Request) -> Reply:
         )
     record = await head_record(request)
     check_customer_key(record, encryption.customer_key(request.headers))
-    text = ""
-    if "ETag" in wanted:
-        text += f"<ETag>{escape(record.etag)}</ETag>"
-    if "Checksum" in wanted and record.checksums:
-        # Without the number of parts, which is said beside it.
-        sums = {name: value.partition("-")[0] for name, value in record.checksums.items()}
-        kind = f"<ChecksumType>{checksum_type(record.checksums)}</ChecksumType>"
-        text += f"<Checksum>{checksum_elements(sums, with_type=False)}{kind}</Checksum>"
-    if "ObjectParts" in wanted and "-" in record.etag:
-        text += _parts(request, record)
-    if "StorageClass" in wanted:
-        text += f"<StorageClass>{storage_class(record)}</StorageClass>"
-    if "ObjectSize" in wanted:
-        text += f"<ObjectSize>{record.size}</ObjectSize>"
-    reply = xml_reply(
-        f'{XML_DECLARATION}<GetObjectAttributesResponse xmlns="{NAMESPACE}">{text}'
-        "</GetObjectAttributesResponse>"
-    )
+    # Omit the part count suffix, which ObjectParts reports.
+    sums = {name: value.partition("-")[0] for name, value in record.checksums.items()}
+    kind = fields(ChecksumType=checksum_type(record.checksums))
+    values: dict[str, Content] = {
+        "ETag": record.etag,
+        "Checksum": join(checksum_elements(sums, with_type=False), kind) if sums else None,
+        "ObjectParts": _parts(request, record)
+        if "ObjectParts" in wanted and "-" in record.etag
+        else None,
+        "StorageClass": storage_class(record),
+        "ObjectSize": record.size,
+    }
+    content = fields(**{name: value for name, value in values.items() if name in wanted})
+    reply = xml_reply("GetObjectAttributesResponse", content)
     reply.headers += [last_modified(record.mtime_ns), *version_header(record)]
     return reply
 
 
-def _parts(request: Request, record: Record) -> str:
+def _parts(request: Request, record: Record) -> Xml:
     headers = request.headers
     limit = min(
         codec.integer(headers.get("x-amz-max-parts", "1000"), "max-parts", 0, 2**31 - 1),
@@ -68,16 +64,21 @@ def _parts(request: Request, record: Record) -> str:
     )
     left = [part for part in record.parts if part.number > after]
     page = left[:limit]
-    text = (
-        f"<PartsCount>{len(record.parts)}</PartsCount><PartNumberMarker>{after}</PartNumberMarker>"
-        f"<NextPartNumberMarker>{page[-1].number if page else after}</NextPartNumberMarker>"
-        f"<MaxParts>{limit}</MaxParts><IsTruncated>{str(len(left) > limit).lower()}</IsTruncated>"
+    summary = fields(
+        PartsCount=len(record.parts),
+        PartNumberMarker=after,
+        NextPartNumberMarker=page[-1].number if page else after,
+        MaxParts=limit,
+        IsTruncated=len(left) > limit,
     )
-    # As S3 has it, single parts are told only where they have checksums.
-    text += "".join(
-        f"<Part><PartNumber>{part.number}</PartNumber><Size>{part.size}</Size>"
-        f"{checksum_elements(part.checksums, with_type=False)}</Part>"
+    # As in S3, only parts with checksums are listed.
+    parts = [
+        element(
+            "Part",
+            fields(PartNumber=part.number, Size=part.size),
+            checksum_elements(part.checksums, with_type=False),
+        )
         for part in page
         if part.checksums
-    )
-    return f"<ObjectParts>{text}</ObjectParts>"
+    ]
+    return join(summary, parts)

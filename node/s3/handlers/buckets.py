@@ -1,4 +1,4 @@
-"""Buckets: list, create, look, delete, location, versioning state."""
+"""Handlers that list, create, head and delete buckets, and for bucket location and versioning."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from node.s3.handlers.acl import of_new_bucket, reset_bucket
 from node.s3.handlers.configuration import TAGGING, tagging_text, tags_of
 from node.s3.messages import codec, documents, grammar
 from node.s3.messages import headers as wire
-from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import owner_element
 from node.s3.types import Reply, Request, xml_reply
+from node.xml_writer import fields, rows
 
 _DEFAULT_REGION = "us-east-1"
 _SETTING_NEEDS = {
@@ -48,21 +48,15 @@ async def list_buckets(request: Request) -> Reply:
     if region and region != request.services.region:
         found = []
     page, more = found[:limit], len(found) > limit
-    rows = "".join(
-        f"<Bucket><Name>{escape(bucket.name)}</Name>"
-        f"<CreationDate>{codec.iso_date(round(bucket.created_s * 1e9))}</CreationDate>"
-        f"<BucketRegion>{escape(request.services.region)}</BucketRegion></Bucket>"
-        for bucket in page
+    buckets = rows(
+        "<Bucket><Name>%s</Name><CreationDate>%s</CreationDate><BucketRegion>%s</BucketRegion></Bucket>",
+        [bucket.name for bucket in page],
+        [codec.iso_date(round(bucket.created_s * 1e9)) for bucket in page],
+        [request.services.region] * len(page),
     )
-    token_element = (
-        f"<ContinuationToken>{codec.list_token(page[-1].name)}</ContinuationToken>" if more else ""
-    )
-    prefix_element = f"<Prefix>{escape(prefix)}</Prefix>" if prefix else ""
-    return xml_reply(
-        f'{XML_DECLARATION}<ListAllMyBucketsResult xmlns="{NAMESPACE}">'
-        f"{owner_element(request.owner)}<Buckets>{rows}</Buckets>{token_element}{prefix_element}"
-        "</ListAllMyBucketsResult>"
-    )
+    token = codec.list_token(page[-1].name) if more else None
+    content = fields(Buckets=buckets, ContinuationToken=token, Prefix=prefix or None)
+    return xml_reply("ListAllMyBucketsResult", owner_element(request.owner), content)
 
 
 async def _visible_buckets(request: Request) -> list[BucketInfo]:
@@ -91,7 +85,7 @@ async def _visible_buckets(request: Request) -> list[BucketInfo]:
 
 
 def seen_by(request: Request) -> Callable[[str], bool]:
-    """Whether the caller's account owns a bucket, by its owner. Root sees those of all accounts."""
+    """Returns a test for whether a bucket owner belongs to the caller's account. Root sees all accounts."""
     caller, account_of = request.caller, request.services.identity.account_of
     assert caller is not None
     if caller.is_root or caller.anonymous:
@@ -125,21 +119,21 @@ async def create(request: Request) -> Reply:
                 "Your previous request to create the named bucket succeeded and you already own it.",
                 BucketName=bucket,
             ) from None
-        # S3 in us-east-1 answers 200 to the owner's second creation, and clients rely on it.
+        # In us-east-1, S3 returns 200 when the owner creates the bucket again, and clients rely on it.
         if settings.get(ACL) != info.settings.get(ACL):
             await reset_bucket(request, settings.get(ACL, ""))
     return Reply(headers=[(b"Location", f"/{bucket}".encode("ascii"))])
 
 
 async def _check_settings(request: Request, settings: dict[str, str]) -> None:
-    """What the bucket is to have from its beginning needs the permission to set it."""
+    """Checks that the caller may set each of the new bucket's settings."""
     needed = [action for name, action in _SETTING_NEEDS.items() if name in settings]
     for action in needed:
         await request.services.access.check_new(request, action)
 
 
 async def _tags_of_new_bucket(request: Request) -> dict[str, str]:
-    """As a setting; they need a permission of their own."""
+    """Authorizes the tags in a CreateBucket request and returns them as a bucket setting."""
     if not request.document.strip():
         return {}
     document = documents.parse(request.document, "CreateBucketConfiguration")
@@ -179,20 +173,14 @@ async def delete(request: Request) -> Reply:
 async def location(request: Request) -> Reply:
     await request.store.head_bucket(request.bucket, deadline=request.deadline)
     region = request.services.region
-    text = "" if region == _DEFAULT_REGION else escape(region)
-    return xml_reply(
-        f'{XML_DECLARATION}<LocationConstraint xmlns="{NAMESPACE}">{text}</LocationConstraint>'
-    )
+    return xml_reply("LocationConstraint", "" if region == _DEFAULT_REGION else region)
 
 
 async def get_versioning(request: Request) -> Reply:
-    """Before it was ever on, the document is empty."""
+    """Returns the versioning state. The document is empty if versioning was never configured."""
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     state = info.settings.get(VERSIONING, "")
-    text = f"<Status>{state}</Status>" if state else ""
-    return xml_reply(
-        f'{XML_DECLARATION}<VersioningConfiguration xmlns="{NAMESPACE}">{text}</VersioningConfiguration>'
-    )
+    return xml_reply("VersioningConfiguration", fields(Status=state or None))
 
 
 async def put_versioning(request: Request) -> Reply:
@@ -201,14 +189,14 @@ async def put_versioning(request: Request) -> Reply:
         "VersioningConfiguration",
         {"VersioningConfiguration": "Status? MfaDelete?"},
     )
-    fields = {documents.local(child.tag): (child.text or "").strip() for child in document}
-    state = fields.get("Status", "")
+    values = {documents.local(child.tag): (child.text or "").strip() for child in document}
+    state = values.get("Status", "")
     if state not in (ENABLED, SUSPENDED):
         raise CodedError(
             "IllegalVersioningConfigurationException",
             "The Versioning element must be specified, as Enabled or Suspended",
         )
-    if fields.get("MfaDelete", "Disabled") != "Disabled":
+    if values.get("MfaDelete", "Disabled") != "Disabled":
         raise CodedError("NotImplemented", "MFA delete is not implemented.")
 
     def change(settings: dict[str, str]) -> None:

@@ -1,4 +1,4 @@
-"""DeleteObjects: up to a thousand keys, each with a permission, an outcome and events of its own."""
+"""Handler for DeleteObjects. Each of up to 1,000 keys has its own authorization, result and event."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from node.s3 import errors
 from node.s3.handlers import object_lock
 from node.s3.handlers.steps.events import announce_all
 from node.s3.messages import documents
-from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import requested_version
 from node.s3.types import Reply, Request, xml_reply
+from node.xml_writer import EMPTY, Xml, element, fields, join
 
 
 async def delete_many(request: Request) -> Reply:
-    """The answer names the keys in the order of the request."""
+    """Deletes the keys and reports the results in request order."""
     quiet, entries = documents.delete_entries(request.document)
     await request.store.head_bucket(request.bucket, deadline=request.deadline)
     outcomes: dict[int, DeleteResult | AuthError] = {}
@@ -42,13 +42,11 @@ async def delete_many(request: Request) -> Reply:
     results = [
         _result_element(entry, outcomes[number], quiet) for number, entry in enumerate(entries)
     ]
-    return xml_reply(
-        f'{XML_DECLARATION}<DeleteResult xmlns="{NAMESPACE}">{"".join(results)}</DeleteResult>'
-    )
+    return xml_reply("DeleteResult", results)
 
 
 async def _allowed(request: Request, entry: documents.DeleteEntry) -> Deletion:
-    """What is to be done for an entry, if the caller may."""
+    """Validates and authorizes one entry, and returns its deletion."""
     names.check_key(entry.key)
     action = "s3:DeleteObjectVersion" if entry.version_id else "s3:DeleteObject"
     version = requested_version(entry.version_id or None)
@@ -63,24 +61,16 @@ async def _allowed(request: Request, entry: documents.DeleteEntry) -> Deletion:
 
 def _result_element(
     entry: documents.DeleteEntry, outcome: DeleteResult | AuthError, quiet: bool
-) -> str:
-    """An entry's element of the answer; "" where the client wants to hear of errors alone."""
-    name = f"<Key>{escape(entry.key)}</Key>"
-    if entry.version_id:
-        name += f"<VersionId>{escape(entry.version_id)}</VersionId>"
+) -> Xml:
+    """Returns an entry's result element, which is empty for a success in quiet mode."""
+    name = fields(Key=entry.key, VersionId=entry.version_id or None)
     if isinstance(outcome, NoSuchKey):
         outcome = PreconditionFailed() if entry.etag else None
     if isinstance(outcome, AuthError | ClientError | HoldfastError):
         fault = errors.translate(outcome)
-        return (
-            f"<Error>{name}<Code>{fault.code}</Code>"
-            f"<Message>{escape(fault.message)}</Message></Error>"
-        )
+        return element("Error", name, fields(Code=fault.code, Message=fault.message))
     if quiet:
-        return ""
+        return EMPTY
     if outcome is not None and outcome.kind == Kind.MARKER:
-        name += (
-            "<DeleteMarker>true</DeleteMarker>"
-            f"<DeleteMarkerVersionId>{shown_id(outcome)}</DeleteMarkerVersionId>"
-        )
-    return f"<Deleted>{name}</Deleted>"
+        name = join(name, fields(DeleteMarker=True, DeleteMarkerVersionId=shown_id(outcome)))
+    return element("Deleted", name)

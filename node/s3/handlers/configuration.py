@@ -1,7 +1,7 @@
-"""Configuration documents of buckets that are kept and given back as they were written.
+"""Handlers for bucket configuration documents, which are stored and returned as the client wrote them.
 
-One `Configuration` is one sub-resource: its three handlers, and what is said where there is no document. What a
-document asks for must be done by somebody; `check` refuses the rest.
+Each `Configuration` is one subresource with its GET, PUT and DELETE handlers. Its `check` rejects anything that
+Holdfast does not implement.
 """
 
 from __future__ import annotations
@@ -24,14 +24,15 @@ from node.s3 import cors
 from node.s3.authorization import access, requester_pays
 from node.s3.messages import grammar
 from node.s3.messages import headers as wire
-from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
+from node.s3.messages.codec import NAMESPACE
 from node.s3.messages.documents import malformed
 from node.s3.messages.grammar import Grammar
-from node.s3.types import Reply, Request, xml_reply
+from node.s3.types import Reply, Request, document_reply, xml_reply
+from node.xml_writer import Xml, element, fields
 
 
 def tags_of(document: Element, most: int, inside: str = "TagSet") -> dict[str, str]:
-    """The tags of a Tagging document, or of another that has them `inside` an element. InvalidTag."""
+    """Returns the tags in the document's element `inside`. Raises InvalidTag."""
     found: dict[str, str] = {}
     for tag in document.iterfind(f"{{*}}{inside}/{{*}}Tag"):
         name = grammar.text(tag, "Key")
@@ -42,25 +43,23 @@ def tags_of(document: Element, most: int, inside: str = "TagSet") -> dict[str, s
     return found
 
 
-def tag_elements(tags: Mapping[str, str]) -> str:
-    return "".join(
-        f"<Tag><Key>{escape(name)}</Key><Value>{escape(value)}</Value></Tag>"
-        for name, value in tags.items()
-    )
+def tag_elements(tags: Mapping[str, str]) -> list[Xml]:
+    return [element("Tag", fields(Key=name, Value=value)) for name, value in tags.items()]
 
 
 def tagging_text(tags: Mapping[str, str]) -> str:
-    """A Tagging document as it is kept and given back."""
-    return f'<Tagging xmlns="{NAMESPACE}"><TagSet>{tag_elements(tags)}</TagSet></Tagging>'
+    """Returns a Tagging document in its stored form."""
+    content = fields(TagSet=tag_elements(tags))
+    return element("Tagging", content, attributes={"xmlns": NAMESPACE}).markup
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Configuration:
-    """A sub-resource of a bucket. `setting` is its name among the bucket's settings.
+    """A bucket subresource that is stored as an XML document in the bucket setting `setting`.
 
-    `missing`: code and message where there is no document; or `default`, what stands inside the root then. With
-    both, the default counts until somebody deletes it.
-    `fits` raises where the settings contradict each other with the new document.
+    Without a document, GET raises `missing` (code and message) or returns `default` inside the root element. If
+    both are set, the default applies until it is deleted. `fits` raises if the new document conflicts with other
+    settings.
     """
 
     setting: str
@@ -68,11 +67,11 @@ class Configuration:
     grammar: Grammar
     check: Callable[[Element], object]
     missing: tuple[str, str] = ("", "")
-    default: str = ""
+    default: Xml | None = None
     fits: Callable[[Mapping[str, str]], None] = lambda settings: None
     put_status: int = 200
-    at_once: bool = False  # no node goes on by what it remembers
-    derived: Callable[[Element], dict[str, str]] = lambda document: {}  # further settings, by name
+    at_once: bool = False  # no node may keep using cached settings
+    derived: Callable[[Element], dict[str, str]] = lambda document: {}  # related settings
 
     async def get(self, request: Request) -> Reply:
         info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
@@ -81,8 +80,8 @@ class Configuration:
             code, message = self.missing
             if code and (text is not None or not self.default):
                 raise CodedError(code, message, BucketName=request.bucket)
-            text = f'<{self.root} xmlns="{NAMESPACE}">{self.default}</{self.root}>'
-        return xml_reply(XML_DECLARATION + text)
+            return xml_reply(self.root, self.default)
+        return document_reply(Xml(text))
 
     async def put(self, request: Request) -> Reply:
         document = grammar.read(request.document, self.root, self.grammar)
@@ -112,7 +111,7 @@ class Configuration:
 
 
 async def remove_setting(request: Request, setting: str) -> None:
-    """Takes a setting away; to do that again changes nothing."""
+    """Removes a bucket setting if it exists."""
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if setting in info.settings:
         await request.store.configure_bucket(
@@ -121,7 +120,7 @@ async def remove_setting(request: Request, setting: str) -> None:
 
 
 def _drop(settings: dict[str, str], setting: str) -> None:
-    """With what was derived from it: its name goes on behind a dash."""
+    """Removes a setting and those derived from it, which are named SETTING-*."""
     for name in [n for n in settings if n == setting or n.startswith(f"{setting}-")]:
         del settings[name]
 
@@ -164,9 +163,9 @@ OWNERSHIPS = (rules.ENFORCED, rules.PREFERRED, rules.WRITER)
 
 
 def ownership_text(ownership: str) -> str:
-    """An OwnershipControls document as it is kept."""
-    rule = f"<Rule><ObjectOwnership>{ownership}</ObjectOwnership></Rule>"
-    return f'<OwnershipControls xmlns="{NAMESPACE}">{rule}</OwnershipControls>'
+    """Returns an OwnershipControls document in its stored form."""
+    rule = fields(Rule=fields(ObjectOwnership=ownership))
+    return element("OwnershipControls", rule, attributes={"xmlns": NAMESPACE}).markup
 
 
 def acls_disabled() -> CodedError:
@@ -177,7 +176,7 @@ def acls_disabled() -> CodedError:
 
 
 def _check_ownership(document: Element) -> None:
-    found = [element.text for element in document.iterfind("{*}Rule/{*}ObjectOwnership")]
+    found = [each.text for each in document.iterfind("{*}Rule/{*}ObjectOwnership")]
     if len(found) != 1 or found[0] not in OWNERSHIPS:
         raise malformed()
 
@@ -197,7 +196,7 @@ OWNERSHIP = Configuration(
         "OwnershipControlsNotFoundError",
         "The bucket ownership controls were not found",
     ),
-    default=f"<Rule><ObjectOwnership>{rules.ENFORCED}</ObjectOwnership></Rule>",
+    default=fields(Rule=fields(ObjectOwnership=rules.ENFORCED)),
     fits=_check_no_acl,
 )
 
@@ -236,7 +235,7 @@ _LIFECYCLE_MINIMUM = f"{lifecycle_rules.LIFECYCLE}-minimum"
 
 
 async def get_lifecycle(request: Request) -> Reply:
-    """With the smallest size for transitions, which clients wait to read as they set it."""
+    """Returns the lifecycle configuration and the minimum transition size, which clients poll until it matches."""
     reply = await LIFECYCLE.get(request)
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     minimum = info.settings.get(_LIFECYCLE_MINIMUM, _MINIMA[0])
@@ -248,7 +247,9 @@ async def put_lifecycle(request: Request) -> Reply:
     minimum = request.headers.get(_MINIMUM, _MINIMA[0])
     if minimum not in _MINIMA:
         raise CodedError(
-            "InvalidArgument", f"{_MINIMUM} is one of {', '.join(_MINIMA)}", ArgumentName=_MINIMUM
+            "InvalidArgument",
+            f"{_MINIMUM} must be one of {', '.join(_MINIMA)}",
+            ArgumentName=_MINIMUM,
         )
     rules = lifecycle_rules.parse_rules(
         grammar.read(request.document, LIFECYCLE.root, LIFECYCLE.grammar)
@@ -257,7 +258,7 @@ async def put_lifecycle(request: Request) -> Reply:
         if name not in request.services.storage_classes:
             raise CodedError(
                 "NotImplemented",
-                f"There is no storage class {name[:100]} in HOLDFAST_STORAGE_CLASSES of this server",
+                f"The storage class {name[:100]} is not configured in HOLDFAST_STORAGE_CLASSES",
             )
         await request.store.require(COLD, deadline=request.deadline)
     kept = replace(LIFECYCLE, derived=lambda _: {_LIFECYCLE_MINIMUM: minimum})
@@ -266,7 +267,7 @@ async def put_lifecycle(request: Request) -> Reply:
     return reply
 
 
-# ---- what nobody here carries out: only the document that asks for nothing is taken ------------------
+# ---- transfer acceleration: only Suspended is accepted ----
 def _check_suspended(document: Element) -> None:
     status = grammar.text(document, "Status", "Suspended")
     if status != "Suspended":
@@ -281,7 +282,7 @@ ACCELERATE = Configuration(
 )
 
 
-# ---- who pays ----------------------------------------------------------------------------------------
+# ---- Requester Pays ----
 def _check_payer(document: Element) -> None:
     if grammar.text(document, "Payer") not in (requester_pays.REQUESTER, requester_pays.OWNER):
         raise malformed()
@@ -292,12 +293,12 @@ REQUEST_PAYMENT = Configuration(
     root="RequestPaymentConfiguration",
     grammar={"RequestPaymentConfiguration": "Payer"},
     check=_check_payer,
-    default=f"<Payer>{requester_pays.OWNER}</Payer>",
+    default=fields(Payer=requester_pays.OWNER),
 )
 
 
 async def put_request_payment(request: Request) -> Reply:
-    """For the owner's account alone."""
+    """Sets the payer. Only the bucket owner's account may do so."""
     await request.services.access.check_owner(request)
     return await REQUEST_PAYMENT.put(request)
 
@@ -308,13 +309,13 @@ def _log_target(document: Element) -> Target | None:
     if enabled is None:
         return None
     if len(enabled.findall("{*}TargetObjectKeyFormat/*")) > 1:
-        raise malformed("Only one format of names is allowed")
+        raise malformed("TargetObjectKeyFormat must contain only one format")
     dates = None
     partitioned = enabled.find("{*}TargetObjectKeyFormat/{*}PartitionedPrefix")
     if partitioned is not None:
         source = grammar.text(partitioned, "PartitionDateSource", PartitionDateSource.EVENT)
         if source not in list(PartitionDateSource):
-            raise malformed(f"PartitionDateSource is one of {', '.join(PartitionDateSource)}")
+            raise malformed(f"PartitionDateSource must be one of {', '.join(PartitionDateSource)}")
         dates = PartitionDateSource(source)
     return Target(
         grammar.text(enabled, "TargetBucket"), grammar.text(enabled, "TargetPrefix"), dates
@@ -336,7 +337,7 @@ LOGGING = Configuration(
 
 
 async def put_logging(request: Request) -> Reply:
-    """The target belongs to the same owner, and the caller may write there himself."""
+    """Configures access logging. The target bucket must have the same owner and be writable by the caller."""
     document = grammar.read(request.document, LOGGING.root, LOGGING.grammar)
     target = _log_target(document)
     if target is not None:
@@ -380,7 +381,7 @@ NOTIFICATION = Configuration(
 
 
 async def put_notification(request: Request) -> Reply:
-    """Its queues must be webhooks that this server has."""
+    """Configures event notifications. Every destination must be a configured webhook."""
     document = grammar.read(request.document, NOTIFICATION.root, NOTIFICATION.grammar)
     for rule in notifications.parse_rules(document):
         rule.check_filter()
@@ -394,10 +395,10 @@ async def put_notification(request: Request) -> Reply:
 
 
 def _default_encryption(document: Element) -> dict[str, str]:
-    """The bucket's setting that node.buckets.encryption goes by."""
+    """Returns the default encryption setting that node.buckets.encryption reads."""
     for blocked in document.iterfind("{*}Rule/{*}BlockedEncryptionTypes/{*}EncryptionType"):
         if blocked.text != "NONE":
-            raise CodedError("NotImplemented", "Blocking a type of encryption is not implemented")
+            raise CodedError("NotImplemented", "BlockedEncryptionTypes is not implemented")
     default = document.find("{*}Rule/{*}ApplyServerSideEncryptionByDefault")
     if default is None:
         raise malformed()

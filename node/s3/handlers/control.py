@@ -1,4 +1,4 @@
-"""S3 Control: the tags of a bucket, as Terraform reads and writes them. They are the bucket's own."""
+"""Handlers for the S3 Control tagging operations, which Terraform uses to read and write bucket tags."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from node import limits
 from node.s3.handlers.configuration import TAGGING, tag_elements, tagging_text, tags_of
 from node.s3.messages import documents, grammar
 from node.s3.messages import headers as wire
-from node.s3.messages.codec import XML_DECLARATION
 from node.s3.types import Reply, Request, xml_reply
+from node.xml_writer import fields
 
 _NAMESPACE = "http://awss3control.amazonaws.com/doc/2018-08-20/"
 _GRAMMAR = {"TagResourceRequest": "Tags", "Tags": "Tag*", "Tag": "Key Value"}
 
 
 def _kept(text: str | None) -> dict[str, str]:
-    """Of the bucket's setting."""
+    """Parses the bucket's stored tags."""
     if not text:
         return {}
     return tags_of(documents.parse(text.encode(), TAGGING.root), limits.MAX_BUCKET_TAGS)
@@ -26,14 +26,11 @@ def _kept(text: str | None) -> dict[str, str]:
 async def list_tags(request: Request) -> Reply:
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     tags = tag_elements(_kept(info.settings.get(TAGGING.setting)))
-    return xml_reply(
-        f'{XML_DECLARATION}<ListTagsForResourceResult xmlns="{_NAMESPACE}"><Tags>{tags}</Tags>'
-        "</ListTagsForResourceResult>"
-    )
+    return xml_reply("ListTagsForResourceResult", fields(Tags=tags), namespace=_NAMESPACE)
 
 
 async def tag(request: Request) -> Reply:
-    """Beside the tags that are there."""
+    """Adds tags to the bucket's existing ones."""
     document = grammar.read(request.document, "TagResourceRequest", _GRAMMAR)
     new = tags_of(document, limits.MAX_BUCKET_TAGS, "Tags")
     return await _change(request, lambda tags: tags | new)

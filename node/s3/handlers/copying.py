@@ -1,4 +1,4 @@
-"""Copies: of an object, and of a range into a part."""
+"""Handlers for CopyObject and UploadPartCopy."""
 
 from __future__ import annotations
 
@@ -16,12 +16,13 @@ from node.s3.handlers.steps.events import announce
 from node.s3.handlers.steps.records import reveal_missing
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
-from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, Headers, escape
+from node.s3.messages.codec import Headers
 from node.s3.replies import checksum_elements, own_headers, requested_version
 from node.s3.types import Reply, Request, xml_reply
+from node.xml_writer import fields
 
 _SOURCE = "x-amz-copy-source-"
-# What a copy onto itself may be for, beside new metadata and tags.
+# Headers that justify copying an object onto itself without replacing its metadata or tags.
 _STORAGE_HEADERS = frozenset(
     {
         "x-amz-storage-class",
@@ -33,7 +34,7 @@ _STORAGE_HEADERS = frozenset(
 
 
 async def _source(request: Request) -> tuple[str, str, str]:
-    """The source's bucket, key and version ("": the current one), once the caller may read it."""
+    """Authorizes reading the copy source, and returns its bucket, key and version ("" for the current one)."""
     bucket, key, version = wire.copy_source(request.headers["x-amz-copy-source"])
     names.check_bucket_name(bucket)
     names.check_key(key)
@@ -57,7 +58,7 @@ def _source_header(version: str) -> Headers:
 
 
 def _directive(request: Request, header: str) -> bool:
-    """True for REPLACE."""
+    """Returns whether the directive header is REPLACE."""
     value = request.headers.get(header, "COPY").upper()
     if value not in ("COPY", "REPLACE"):
         raise CodedError(
@@ -85,7 +86,7 @@ async def copy_object(request: Request) -> Reply:
     given = replace(await new_object(request), checksum_algorithm=algorithm)
 
     async def describe(source: Record) -> NewObject:
-        """What the copy is: as the request says, and the rest as its source."""
+        """Returns the copy's attributes: those that the request replaces, and the source's otherwise."""
         nonlocal version
         version = shown_id(source) if source.version_id else version
         new = given
@@ -123,12 +124,8 @@ async def copy_object(request: Request) -> Reply:
     except IsDeleteMarker as error:
         raise _no_source() from error
     await announce(request, "ObjectCreated:Copy", record)
-    reply = xml_reply(
-        f'{XML_DECLARATION}<CopyObjectResult xmlns="{NAMESPACE}">'
-        f"<LastModified>{codec.iso_date(record.mtime_ns)}</LastModified>"
-        f"<ETag>&quot;{escape(record.etag)}&quot;</ETag>{checksum_elements(record.checksums)}"
-        "</CopyObjectResult>"
-    )
+    content = fields(LastModified=codec.iso_date(record.mtime_ns), ETag=f'"{record.etag}"')
+    reply = xml_reply("CopyObjectResult", content, checksum_elements(record.checksums))
     reply.headers += [*own_headers(record), *_source_header(version)]
     reply.headers += await status_headers(request, record)
     return reply
@@ -160,12 +157,8 @@ async def copy_part(request: Request) -> Reply:
         raise
     except IsDeleteMarker as error:
         raise _no_source() from error
-    reply = xml_reply(
-        f'{XML_DECLARATION}<CopyPartResult xmlns="{NAMESPACE}">'
-        f"<LastModified>{codec.iso_date(part.mtime_ns)}</LastModified>"
-        f"<ETag>&quot;{escape(part.etag)}&quot;</ETag>"
-        f"{checksum_elements(part.checksums, with_type=False)}</CopyPartResult>"
-    )
+    content = fields(LastModified=codec.iso_date(part.mtime_ns), ETag=f'"{part.etag}"')
+    reply = xml_reply("CopyPartResult", content, checksum_elements(part.checksums, with_type=False))
     reply.headers += [
         *encryption.encryption_headers(part.encryption),
         *_source_header(part.source_version or version),

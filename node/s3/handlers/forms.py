@@ -1,7 +1,7 @@
-"""PostObject: an upload by an HTML form, with or without a signed policy.
+"""Handler for PostObject: an upload from an HTML form, with or without a signed policy.
 
-The size of the file is not known before its end, since a form may go on behind it. So it is taken in pieces of the
-smallest part's size: one piece is put as it is, more of them become a multipart upload of our own.
+The file's size is unknown until it ends, because more fields may follow it. It is therefore read in chunks of the
+minimum part size. A smaller file is stored with one put, and a larger one as an internal multipart upload.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dataclasses import replace
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
 from iam.post_policy import PostPolicy
-from node import limits
+from node import limits, xml_writer
 from node.errors import CodedError, HoldfastError, Shed
 from node.model import names
 from node.model.checksums import Digest, new_digest, text_of
@@ -28,11 +28,12 @@ from node.s3.handlers.steps.events import announce
 from node.s3.messages import encryption, grammar, header_support
 from node.s3.messages import headers as wire
 from node.s3.messages.body import RequestBody, check_claims, open_body
-from node.s3.messages.codec import XML_DECLARATION, escape, text_header
+from node.s3.messages.codec import text_header
 from node.s3.messages.forms import Form
 from node.s3.replies import checksum_headers, etag_header, own_headers
 from node.s3.types import Reply, Request
 from node.shards.bodies import BytesBody
+from node.xml_writer import element
 
 _HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9a-z-]+")
 _PART_BYTES = limits.MIN_PART_BYTES
@@ -61,7 +62,7 @@ async def post(request: Request) -> Reply:
 
 
 async def _admit(request: Request, form: Form, fields: dict[str, str]) -> PostPolicy | None:
-    """Who sends the form, and may they; then the request is as one with these headers. None: no policy."""
+    """Authenticates and authorizes the form, and turns its fields into request headers. Returns its policy, if any."""
     if not fields.get("key"):
         raise CodedError(
             "InvalidArgument",
@@ -87,7 +88,7 @@ async def _admit(request: Request, form: Form, fields: dict[str, str]) -> PostPo
 
 
 def _headers(fields: dict[str, str]) -> dict[str, str]:
-    """The headers that a PutObject with the same meaning would have."""
+    """Returns the headers of the equivalent PutObject request."""
     headers = {
         name: value
         for name, value in fields.items()
@@ -96,7 +97,9 @@ def _headers(fields: dict[str, str]) -> dict[str, str]:
     for name in headers:
         if not _HEADER_NAME.fullmatch(name):
             raise CodedError(
-                "InvalidArgument", "No header can have this name.", ArgumentName=name[:100]
+                "InvalidArgument",
+                "The field name is not a valid header name.",
+                ArgumentName=name[:100],
             )
     if fields.get("acl"):
         headers["x-amz-acl"] = fields["acl"]
@@ -109,13 +112,13 @@ def _headers(fields: dict[str, str]) -> dict[str, str]:
 async def _store_file(
     request: Request, form: Form, policy: PostPolicy | None, new: NewObject
 ) -> Record:
-    """Takes the file in while it has a permit among those that hold a buffer."""
+    """Reads and stores the file while holding a permit, which limits the number of form buffers."""
     permits = request.services.forms
     try:
         async with asyncio.timeout(limits.ADMISSION_WAIT_S):
             await permits.enter()
     except TimeoutError:
-        raise Shed("no permit for a form came free in time") from None
+        raise Shed("timed out waiting for a form upload permit") from None
     try:
         chunk = await form.take(_PART_BYTES)
         if len(chunk) < _PART_BYTES:
@@ -137,7 +140,7 @@ async def _put(
 
 
 class _PartBody(BytesBody):
-    """A piece of a file whose whole is digested beside it."""
+    """One part of a file. It also updates the digests of the whole file."""
 
     def __init__(self, data: bytes, whole: Mapping[str, Digest]) -> None:
         super().__init__(data)
@@ -150,17 +153,20 @@ class _PartBody(BytesBody):
 
 
 def _claimed(request: Request) -> dict[str, str]:
-    """The checksum that the form has for its file. One that is only named is not proved."""
+    """Returns the checksum that the form gives for its file. An algorithm without a value is an error."""
     name = "x-amz-checksum-algorithm"
     algorithm = wire.checksum_algorithm(request.headers.get(name, ""), name)
     found = wire.claimed_checksums(request.headers)
     if algorithm and algorithm not in found:
-        raise CodedError("InvalidRequest", f"The form names {algorithm} and has no such checksum.")
+        raise CodedError(
+            "InvalidRequest",
+            f"The form specifies the algorithm {algorithm} but contains no such checksum.",
+        )
     return found
 
 
 def _checked(request: Request, data: bytes) -> Body:
-    """The file as a body that proves the checksum of the form."""
+    """Returns the file as a body that verifies the form's checksum."""
     claimed = _claimed(request)
     if not claimed:
         return BytesBody(data)
@@ -237,9 +243,7 @@ def _reply(request: Request, fields: dict[str, str], record: Record) -> Reply:
     if status != "201":
         return Reply(status=200 if status == "200" else 204, headers=headers)
     headers.append((b"Content-Type", b"application/xml"))
-    text = (
-        f"{XML_DECLARATION}<PostResponse><Location>{escape(location)}</Location>"
-        f"<Bucket>{request.bucket}</Bucket><Key>{escape(request.key)}</Key>"
-        f"<ETag>{escape(etag)}</ETag></PostResponse>"
+    content = xml_writer.fields(
+        Location=location, Bucket=request.bucket, Key=request.key, ETag=etag
     )
-    return Reply(status=201, headers=headers, body=text.encode())
+    return Reply(status=201, headers=headers, body=element("PostResponse", content).encode())

@@ -1,4 +1,4 @@
-"""Inventory configurations of a bucket: several, each by its id."""
+"""Handlers for a bucket's inventory configurations, which are identified by id."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from node.errors import CodedError, NoSuchBucket
 from node.model.inventory_manifest import data_key
 from node.model.inventory_rules import Inventory, documents_of, parse_configuration, store_documents
 from node.s3.messages import codec, grammar
-from node.s3.messages.codec import NAMESPACE, XML_DECLARATION
-from node.s3.types import Reply, Request, xml_reply
+from node.s3.types import Reply, Request, document_reply, xml_reply
+from node.xml_writer import Xml, fields
 
 ROOT = "InventoryConfiguration"
 GRAMMAR = {
@@ -25,14 +25,14 @@ GRAMMAR = {
 
 
 async def get(request: Request) -> Reply:
-    """With an empty id this is the list, as at AWS."""
+    """Returns one configuration. As on AWS, an empty id lists all of them."""
     if not request.query["id"]:
         return await list_all(request)
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     text = documents_of(info.settings).get(request.query["id"])
     if text is None:
         raise _missing()
-    return xml_reply(XML_DECLARATION + text)
+    return document_reply(Xml(text))
 
 
 async def list_all(request: Request) -> Reply:
@@ -43,13 +43,11 @@ async def list_all(request: Request) -> Reply:
     left = [name for name in documents if name > after]
     page = left[: limits.INVENTORIES_LISTED]
     more = len(left) > len(page)
-    told = f"<ContinuationToken>{codec.escape(token)}</ContinuationToken>" if token else ""
-    if more:
-        told += f"<NextContinuationToken>{codec.list_token(page[-1])}</NextContinuationToken>"
+    following = codec.list_token(page[-1]) if more else None
     return xml_reply(
-        f'{XML_DECLARATION}<ListInventoryConfigurationsResult xmlns="{NAMESPACE}">'
-        f"{''.join(documents[name] for name in page)}<IsTruncated>{str(more).lower()}</IsTruncated>{told}"
-        "</ListInventoryConfigurationsResult>"
+        "ListInventoryConfigurationsResult",
+        [Xml(documents[name]) for name in page],
+        fields(IsTruncated=more, ContinuationToken=token or None, NextContinuationToken=following),
     )
 
 
@@ -63,7 +61,7 @@ def _after(token: str) -> str:
 
 
 async def put(request: Request) -> Reply:
-    """The destination belongs to the same owner, and the caller may write there himself, as with access logs."""
+    """Stores a configuration. The destination bucket must have the same owner and be writable by the caller."""
     document = grammar.read(request.document, ROOT, GRAMMAR)
     inventory = parse_configuration(document)
     if inventory.inventory_id != request.query.get("id"):

@@ -1,9 +1,11 @@
-"""Listings of objects: version 1, version 2, and of their versions."""
+"""Handlers for ListObjects, ListObjectsV2 and ListObjectVersions."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import compress
+from operator import not_
 
 from node import limits
 from node.errors import CodedError
@@ -11,14 +13,18 @@ from node.model.cold import storage_class
 from node.model.listings import ListedObject, ListedVersion, Listing
 from node.model.versions import shown_id
 from node.s3.messages import codec
-from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import checksum_kinds, owner_element, requested_version
 from node.s3.types import Reply, Request, xml_reply
+from node.xml_writer import Xml, fields, rows
+
+_VERSION_IDENTITY = (
+    "<Key>%s</Key><VersionId>%s</VersionId><IsLatest>%s</IsLatest><LastModified>%s</LastModified>"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListQuery:
-    """What all listings ask alike. `spell` writes a key as the client wants it."""
+    """The query parameters that all listings share."""
 
     prefix: str
     delimiter: str
@@ -26,20 +32,22 @@ class ListQuery:
     encoded: bool
 
     @property
-    def spell(self) -> Callable[[str], str]:
-        return codec.percent_encode if self.encoded else escape
+    def encode(self) -> Callable[[str], str]:
+        """The function that applies the requested encoding-type to a key."""
+        return codec.percent_encode if self.encoded else str
 
-    def head(self, request: Request, after_name: str, after: str) -> str:
-        """The elements that repeat the question."""
-        spell = self.spell
-        text = f"<Name>{request.bucket}</Name><Prefix>{spell(self.prefix)}</Prefix>"
-        if after_name:
-            text += f"<{after_name}>{spell(after)}</{after_name}>"
-        if self.delimiter:
-            text += f"<Delimiter>{spell(self.delimiter)}</Delimiter>"
-        if self.encoded:
-            text += "<EncodingType>url</EncodingType>"
-        return text
+    def echo(self, **marker: str) -> Xml:
+        """Returns the response elements that echo the request."""
+        return fields(
+            Prefix=self.encode(self.prefix),
+            **{name: self.encode(value) for name, value in marker.items()},
+            Delimiter=self.encode(self.delimiter) or None,
+            EncodingType="url" if self.encoded else None,
+        )
+
+    def common_prefixes(self, prefixes: tuple[str, ...]) -> list[Xml]:
+        template = "<CommonPrefixes><Prefix>%s</Prefix></CommonPrefixes>"
+        return rows(template, [*map(self.encode, prefixes)])
 
 
 def list_query(request: Request, limit_name: str = "max-keys") -> ListQuery:
@@ -76,45 +84,33 @@ async def _page(request: Request, asked: ListQuery, after: str) -> Listing:
     )
 
 
-def _contents(objects: tuple[ListedObject, ...], spell: Callable[[str], str], owner: bool) -> str:
-    # Flat on purpose: a page of 1,000 keys is written in a few milliseconds.
-    iso = codec.iso_date
-    return "".join(
-        [
-            f"<Contents><Key>{spell(one.key)}</Key><LastModified>{iso(one.mtime_ns)}</LastModified>"
-            f"<ETag>&quot;{one.etag}&quot;</ETag>{checksum_kinds(one.checksums)}<Size>{one.size}</Size>"
-            f"{owner_element(one.owner) if owner else ''}"
-            f"<StorageClass>{one.storage_class or 'STANDARD'}</StorageClass></Contents>"
-            for one in objects
-        ]
+def _contents(objects: tuple[ListedObject, ...], asked: ListQuery, owner: bool) -> list[Xml]:
+    return rows(
+        "<Contents><Key>%s</Key><LastModified>%s</LastModified><ETag>&quot;%s&quot;</ETag>%s"
+        "<Size>%s</Size>%s<StorageClass>%s</StorageClass></Contents>",
+        [*map(asked.encode, [one.key for one in objects])],
+        [codec.iso_date(one.mtime_ns) for one in objects],
+        [one.etag for one in objects],
+        [checksum_kinds(one.checksums) for one in objects],
+        [f"{one.size}" for one in objects],
+        [owner_element(one.owner) for one in objects] if owner else [""] * len(objects),
+        [one.storage_class or "STANDARD" for one in objects],
     )
-
-
-def common_prefixes(prefixes: tuple[str, ...], spell: Callable[[str], str]) -> str:
-    return "".join(
-        [f"<CommonPrefixes><Prefix>{spell(one)}</Prefix></CommonPrefixes>" for one in prefixes]
-    )
-
-
-def truncated(flag: bool) -> str:
-    return f"<IsTruncated>{'true' if flag else 'false'}</IsTruncated>"
 
 
 async def list_objects(request: Request) -> Reply:
     asked = list_query(request)
     marker = request.query.get("marker", "")
     page = await _page(request, asked, marker)
-    spell = asked.spell
-    next_marker = (
-        f"<NextMarker>{spell(page.next_after)}</NextMarker>"
-        if page.next_after is not None and asked.delimiter
-        else ""
-    )
+    after = page.next_after
+    next_marker = asked.encode(after) if after is not None and asked.delimiter else None
     return xml_reply(
-        f'{XML_DECLARATION}<ListBucketResult xmlns="{NAMESPACE}">'
-        f"{asked.head(request, 'Marker', marker)}{next_marker}<MaxKeys>{asked.limit}</MaxKeys>"
-        f"{truncated(page.next_after is not None)}{_contents(page.objects, spell, True)}"
-        f"{common_prefixes(page.common_prefixes, spell)}</ListBucketResult>"
+        "ListBucketResult",
+        fields(Name=request.bucket),
+        asked.echo(Marker=marker),
+        fields(NextMarker=next_marker, MaxKeys=asked.limit, IsTruncated=after is not None),
+        _contents(page.objects, asked, owner=True),
+        asked.common_prefixes(page.common_prefixes),
     )
 
 
@@ -125,21 +121,16 @@ async def list_objects_v2(request: Request) -> Reply:
     token = query.get("continuation-token")
     after = codec.parse_list_token(token) if token is not None else start_after
     page = await _page(request, asked, after)
-    spell = asked.spell
-    text = asked.head(request, "StartAfter" if start_after else "", start_after)
-    if token is not None:
-        text += f"<ContinuationToken>{escape(token)}</ContinuationToken>"
-    if page.next_after is not None:
-        text += (
-            f"<NextContinuationToken>{codec.list_token(page.next_after)}</NextContinuationToken>"
-        )
-    count = len(page.objects) + len(page.common_prefixes)
-    owner = query.get("fetch-owner", "").lower() == "true"
+    next_token = None if page.next_after is None else codec.list_token(page.next_after)
     return xml_reply(
-        f'{XML_DECLARATION}<ListBucketResult xmlns="{NAMESPACE}">{text}'
-        f"<KeyCount>{count}</KeyCount><MaxKeys>{asked.limit}</MaxKeys>"
-        f"{truncated(page.next_after is not None)}{_contents(page.objects, spell, owner)}"
-        f"{common_prefixes(page.common_prefixes, spell)}</ListBucketResult>"
+        "ListBucketResult",
+        fields(Name=request.bucket),
+        asked.echo(StartAfter=start_after) if start_after else asked.echo(),
+        fields(ContinuationToken=token, NextContinuationToken=next_token),
+        fields(KeyCount=len(page.objects) + len(page.common_prefixes)),
+        fields(MaxKeys=asked.limit, IsTruncated=next_token is not None),
+        _contents(page.objects, asked, owner=query.get("fetch-owner", "").lower() == "true"),
+        asked.common_prefixes(page.common_prefixes),
     )
 
 
@@ -161,31 +152,45 @@ async def list_versions(request: Request) -> Reply:
         deadline=request.deadline,
     )
     info = await request.info()
-    spell = asked.spell
-    text = asked.head(request, "KeyMarker", marker)
-    text += f"<VersionIdMarker>{escape(version_marker)}</VersionIdMarker>"
-    if page.next_key:
-        text += f"<NextKeyMarker>{spell(page.next_key)}</NextKeyMarker>"
-        if page.next_version:
-            text += f"<NextVersionIdMarker>{page.next_version}</NextVersionIdMarker>"
+    next_key = asked.encode(page.next_key) if page.next_key else None
     return xml_reply(
-        f'{XML_DECLARATION}<ListVersionsResult xmlns="{NAMESPACE}">{text}'
-        f"<MaxKeys>{asked.limit}</MaxKeys>{truncated(bool(page.next_key))}"
-        f"{''.join([_version(one, spell, info.owner) for one in page.versions])}"
-        f"{common_prefixes(page.common_prefixes, spell)}</ListVersionsResult>"
+        "ListVersionsResult",
+        fields(Name=request.bucket),
+        asked.echo(KeyMarker=marker),
+        fields(VersionIdMarker=version_marker, NextKeyMarker=next_key),
+        fields(NextVersionIdMarker=(next_key and page.next_version) or None),
+        fields(MaxKeys=asked.limit, IsTruncated=next_key is not None),
+        _versions(page.versions, asked, info.owner),
+        asked.common_prefixes(page.common_prefixes),
     )
 
 
-def _version(one: ListedVersion, spell: Callable[[str], str], bucket_owner: str) -> str:
-    text = (
-        f"<Key>{spell(one.key)}</Key><VersionId>{shown_id(one.record)}</VersionId>"
-        f"<IsLatest>{'true' if one.is_latest else 'false'}</IsLatest>"
-        f"<LastModified>{codec.iso_date(one.mtime_ns)}</LastModified>"
+def _versions(listed: tuple[ListedVersion, ...], asked: ListQuery, bucket_owner: str) -> list[Xml]:
+    def identity(entries: list[ListedVersion]) -> tuple[list[str], ...]:
+        return (
+            [*map(asked.encode, [one.key for one in entries])],
+            [shown_id(one.record) for one in entries],
+            ["true" if one.is_latest else "false" for one in entries],
+            [codec.iso_date(one.record.mtime_ns) for one in entries],
+        )
+
+    is_marker = [one.is_marker for one in listed]
+    markers = [*compress(listed, is_marker)]
+    versions = [*compress(listed, map(not_, is_marker))]
+    marker_rows = rows(
+        f"<DeleteMarker>{_VERSION_IDENTITY}%s</DeleteMarker>",
+        *identity(markers),
+        [owner_element(one.owner or bucket_owner) for one in markers],
     )
-    if one.is_marker:
-        return f"<DeleteMarker>{text}{owner_element(one.owner or bucket_owner)}</DeleteMarker>"
-    return (
-        f"<Version>{text}<ETag>&quot;{one.etag}&quot;</ETag>{checksum_kinds(one.record.checksums)}"
-        f"<Size>{one.size}</Size>"
-        f"{owner_element(one.owner)}<StorageClass>{storage_class(one.record)}</StorageClass></Version>"
+    version_rows = rows(
+        f"<Version>{_VERSION_IDENTITY}<ETag>&quot;%s&quot;</ETag>%s<Size>%s</Size>%s"
+        "<StorageClass>%s</StorageClass></Version>",
+        *identity(versions),
+        [one.record.etag for one in versions],
+        [checksum_kinds(one.record.checksums) for one in versions],
+        [f"{one.record.size}" for one in versions],
+        [owner_element(one.owner) for one in versions],
+        [storage_class(one.record) for one in versions],
     )
+    next_marker, next_version = iter(marker_rows), iter(version_rows)
+    return [next(next_marker if marker else next_version) for marker in is_marker]

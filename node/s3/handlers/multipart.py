@@ -1,21 +1,21 @@
-"""Multipart uploads: create, upload part, complete, abort, and both listings."""
+"""Handlers that create, upload, complete, abort and list multipart uploads."""
 
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import lru_cache
 from urllib.parse import quote
 
 from node import limits
 from node.errors import CodedError
 from node.model.listings import UploadListing
-from node.s3.handlers.listing import common_prefixes, list_query, truncated
+from node.s3.handlers.listing import list_query
 from node.s3.handlers.objects import new_object
 from node.s3.handlers.status_headers import status_headers
 from node.s3.handlers.steps.events import announce
 from node.s3.messages import codec, documents, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body
-from node.s3.messages.codec import NAMESPACE, XML_DECLARATION, escape
 from node.s3.replies import (
     checksum_elements,
     checksum_headers,
@@ -24,6 +24,7 @@ from node.s3.replies import (
     owner_element,
 )
 from node.s3.types import Reply, Request, xml_reply
+from node.xml_writer import EMPTY, Xml, fields, join, rows
 
 
 async def create(request: Request) -> Reply:
@@ -33,11 +34,8 @@ async def create(request: Request) -> Reply:
     upload = await request.store.create_upload(
         request.bucket, request.key, new, deadline=request.deadline
     )
-    reply = xml_reply(
-        f'{XML_DECLARATION}<InitiateMultipartUploadResult xmlns="{NAMESPACE}">'
-        f"<Bucket>{request.bucket}</Bucket><Key>{escape(request.key)}</Key>"
-        f"<UploadId>{escape(upload.upload_id)}</UploadId></InitiateMultipartUploadResult>"
-    )
+    content = fields(Bucket=request.bucket, Key=request.key, UploadId=upload.upload_id)
+    reply = xml_reply("InitiateMultipartUploadResult", content)
     if algorithm:
         reply.headers.append((b"x-amz-checksum-algorithm", algorithm.encode()))
         reply.headers.append((b"x-amz-checksum-type", kind.encode()))
@@ -93,17 +91,17 @@ async def complete(request: Request) -> Reply:
     )
     await announce(request, "ObjectCreated:CompleteMultipartUpload", record)
     reply = xml_reply(
-        f'{XML_DECLARATION}<CompleteMultipartUploadResult xmlns="{NAMESPACE}">'
-        f"<Location>{escape(_location(request))}</Location><Bucket>{request.bucket}</Bucket>"
-        f"<Key>{escape(request.key)}</Key><ETag>&quot;{escape(record.etag)}&quot;</ETag>"
-        f"{checksum_elements(record.checksums)}</CompleteMultipartUploadResult>"
+        "CompleteMultipartUploadResult",
+        fields(Location=_location(request), Bucket=request.bucket, Key=request.key),
+        fields(ETag=f'"{record.etag}"'),
+        checksum_elements(record.checksums),
     )
     reply.headers += [*own_headers(record), *await status_headers(request, record)]
     return reply
 
 
 def _object_checksums(headers: dict[str, str]) -> dict[str, str]:
-    """Checksums of the whole object that the client expects; composite ones may carry -parts."""
+    """Returns the object checksums that the client expects. A composite one may end with the part count."""
     found: dict[str, str] = {}
     for header, algorithm in wire.CHECKSUM_HEADERS.items():
         value = headers.get(header)
@@ -117,7 +115,7 @@ def _object_checksums(headers: dict[str, str]) -> dict[str, str]:
 
 
 def _object_size(headers: dict[str, str]) -> int | None:
-    """What the client says that the parts add up to."""
+    """Returns the total size that the client expects, if it gave one."""
     name = "x-amz-mp-object-size"
     text = headers.get(name)
     return None if text is None else codec.integer(text, name, 0, limits.MAX_OBJECT_BYTES)
@@ -156,31 +154,34 @@ async def list_parts(request: Request) -> Reply:
     parts = found.parts[:limit]
     more = found.next_number is not None and limit > 0
     upload = found.upload
-    iso = codec.iso_date
-    rows = "".join(
-        [
-            f"<Part><PartNumber>{part.number}</PartNumber>"
-            f"<LastModified>{iso(part.mtime_ns)}</LastModified>"
-            f"<ETag>&quot;{escape(part.etag)}&quot;</ETag><Size>{part.size}</Size>"
-            f"{checksum_elements(part.checksums, with_type=False)}</Part>"
-            for part in parts
-        ]
-    )
-    checksum = (
-        f"<ChecksumAlgorithm>{upload.checksum_algorithm}</ChecksumAlgorithm>"
-        f"<ChecksumType>{upload.checksum_type}</ChecksumType>"
-        if upload.checksum_algorithm
-        else ""
-    )
     return xml_reply(
-        f'{XML_DECLARATION}<ListPartsResult xmlns="{NAMESPACE}"><Bucket>{request.bucket}</Bucket>'
-        f"<Key>{escape(request.key)}</Key><UploadId>{escape(upload.upload_id)}</UploadId>"
-        f"<PartNumberMarker>{after}</PartNumberMarker>"
-        f"<NextPartNumberMarker>{parts[-1].number if parts else after}</NextPartNumberMarker>"
-        f"<MaxParts>{limit}</MaxParts>{truncated(more)}{rows}"
-        f"{owner_element(upload.owner, 'Initiator')}{owner_element(upload.owner)}"
-        f"<StorageClass>STANDARD</StorageClass>{checksum}</ListPartsResult>"
+        "ListPartsResult",
+        fields(Bucket=request.bucket, Key=request.key, UploadId=upload.upload_id),
+        fields(PartNumberMarker=after, NextPartNumberMarker=parts[-1].number if parts else after),
+        fields(MaxParts=limit, IsTruncated=more),
+        rows(
+            "<Part><PartNumber>%s</PartNumber><LastModified>%s</LastModified>"
+            "<ETag>&quot;%s&quot;</ETag><Size>%s</Size>%s</Part>",
+            [f"{part.number}" for part in parts],
+            [codec.iso_date(part.mtime_ns) for part in parts],
+            [part.etag for part in parts],
+            [f"{part.size}" for part in parts],
+            [checksum_elements(part.checksums, with_type=False) for part in parts],
+        ),
+        _ownership(upload.owner),
+        _checksum(upload.checksum_algorithm, upload.checksum_type),
     )
+
+
+@lru_cache(maxsize=1024)
+def _ownership(owner: str) -> Xml:
+    initiator = owner_element(owner, "Initiator")
+    return join(initiator, owner_element(owner), fields(StorageClass="STANDARD"))
+
+
+@lru_cache(maxsize=64)
+def _checksum(algorithm: str, kind: str) -> Xml:
+    return fields(ChecksumAlgorithm=algorithm, ChecksumType=kind) if algorithm else EMPTY
 
 
 async def list_uploads(request: Request) -> Reply:
@@ -201,31 +202,24 @@ async def list_uploads(request: Request) -> Reply:
             limit=asked.limit,
             deadline=request.deadline,
         )
-    spell, iso = asked.spell, codec.iso_date
-    head = asked.head(request, "KeyMarker", key_marker).replace("<Name>", "<Bucket>", 1)
-    head = head.replace("</Name>", "</Bucket>", 1)
+    following = None
     if page.next_key is not None:
-        head += f"<NextKeyMarker>{spell(page.next_key)}</NextKeyMarker>"
-        head += f"<NextUploadIdMarker>{escape(page.next_upload_id or '')}</NextUploadIdMarker>"
-    rows = "".join(
-        [
-            f"<Upload><Key>{spell(one.key)}</Key><UploadId>{escape(one.upload_id)}</UploadId>"
-            f"{owner_element(one.owner, 'Initiator')}{owner_element(one.owner)}"
-            "<StorageClass>STANDARD</StorageClass>"
-            f"<Initiated>{iso(round(one.initiated_s * 1e9))}</Initiated>"
-            + (
-                f"<ChecksumAlgorithm>{one.checksum_algorithm}</ChecksumAlgorithm>"
-                f"<ChecksumType>{one.checksum_type}</ChecksumType>"
-                if one.checksum_algorithm
-                else ""
-            )
-            + "</Upload>"
-            for one in page.uploads
-        ]
-    )
+        next_key = asked.encode(page.next_key)
+        following = fields(NextKeyMarker=next_key, NextUploadIdMarker=page.next_upload_id or "")
     return xml_reply(
-        f'{XML_DECLARATION}<ListMultipartUploadsResult xmlns="{NAMESPACE}">{head}'
-        f"<UploadIdMarker>{escape(upload_marker)}</UploadIdMarker><MaxUploads>{asked.limit}</MaxUploads>"
-        f"{truncated(page.next_key is not None)}{rows}"
-        f"{common_prefixes(page.common_prefixes, spell)}</ListMultipartUploadsResult>"
+        "ListMultipartUploadsResult",
+        fields(Bucket=request.bucket),
+        asked.echo(KeyMarker=key_marker),
+        following,
+        fields(UploadIdMarker=upload_marker, MaxUploads=asked.limit),
+        fields(IsTruncated=following is not None),
+        rows(
+            "<Upload><Key>%s</Key><UploadId>%s</UploadId>%s<Initiated>%s</Initiated>%s</Upload>",
+            [*map(asked.encode, [one.key for one in page.uploads])],
+            [one.upload_id for one in page.uploads],
+            [_ownership(one.owner) for one in page.uploads],
+            [codec.iso_date(round(one.initiated_s * 1e9)) for one in page.uploads],
+            [_checksum(one.checksum_algorithm, one.checksum_type) for one in page.uploads],
+        ),
+        asked.common_prefixes(page.common_prefixes),
     )

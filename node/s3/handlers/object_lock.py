@@ -1,4 +1,4 @@
-"""Object lock as S3 has it: a bucket's default retention, and the retention and legal hold of each version."""
+"""Handlers for Object Lock: a bucket's default retention, and the retention and legal hold of object versions."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from node.model.protection import (
 from node.model.versions import ENABLED, VERSIONING
 from node.s3.handlers.steps.records import head_record
 from node.s3.messages import codec, grammar
-from node.s3.messages.codec import NAMESPACE, XML_DECLARATION
 from node.s3.messages.documents import malformed
 from node.s3.replies import requested_version
 from node.s3.types import Reply, Request, xml_reply
+from node.xml_writer import element, fields
 
-MAX_RETENTION_YEARS = 100  # of a bucket's object lock
+MAX_RETENTION_YEARS = 100  # for a bucket's default retention
 CONFIGURATION_GRAMMAR = {
     "ObjectLockConfiguration": "ObjectLockEnabled? Rule?",
     "Rule": "DefaultRetention?",
@@ -43,7 +43,7 @@ _MODE, _UNTIL, _HOLD = (
 )
 
 
-# ---- the bucket --------------------------------------------------------------------------------------
+# ---- bucket configuration ----
 async def get_configuration(request: Request) -> Reply:
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if OBJECT_LOCK not in info.settings:
@@ -53,20 +53,15 @@ async def get_configuration(request: Request) -> Reply:
             BucketName=request.bucket,
         )
     default = default_retention(info.settings)
-    rule = ""
+    rule = None
     if default is not None:
-        rule = (
-            f"<Rule><DefaultRetention><Mode>{default.mode}</Mode>"
-            f"<{default.unit}>{default.count}</{default.unit}></DefaultRetention></Rule>"
-        )
-    return xml_reply(
-        f'{XML_DECLARATION}<ObjectLockConfiguration xmlns="{NAMESPACE}">'
-        f"<ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</ObjectLockConfiguration>"
-    )
+        period = element(default.unit, default.count)
+        rule = element("DefaultRetention", fields(Mode=default.mode), period)
+    return xml_reply("ObjectLockConfiguration", fields(ObjectLockEnabled="Enabled", Rule=rule))
 
 
 async def put_configuration(request: Request) -> Reply:
-    """Once on, the lock stays on; without a rule there is no default retention."""
+    """Enables Object Lock permanently. A document without a rule removes the default retention."""
     document = grammar.read(request.document, "ObjectLockConfiguration", CONFIGURATION_GRAMMAR)
     if grammar.text(document, "ObjectLockEnabled") != "Enabled":
         raise malformed("ObjectLockEnabled must be Enabled")
@@ -101,10 +96,12 @@ def _period(unit: str, text: str) -> int:
 
 
 def of_new_bucket(headers: Mapping[str, str]) -> dict[str, str]:
-    """The settings of a bucket that is made with object lock."""
+    """Returns the Object Lock settings from the CreateBucket headers."""
     asked = headers.get("x-amz-bucket-object-lock-enabled", "false").lower()
     if asked not in ("true", "false"):
-        raise CodedError("InvalidArgument", "x-amz-bucket-object-lock-enabled is true or false")
+        raise CodedError(
+            "InvalidArgument", "x-amz-bucket-object-lock-enabled must be true or false"
+        )
     return {VERSIONING: ENABLED, OBJECT_LOCK: ""} if asked == "true" else {}
 
 
@@ -121,14 +118,12 @@ async def get_retention(request: Request) -> Reply:
     found = await _read(request)
     if found.mode is None:
         raise _not_set()
-    return xml_reply(
-        f'{XML_DECLARATION}<Retention xmlns="{NAMESPACE}"><Mode>{found.mode}</Mode>'
-        f"<RetainUntilDate>{codec.iso_date(found.until_ns)}</RetainUntilDate></Retention>"
-    )
+    until = codec.iso_date(found.until_ns)
+    return xml_reply("Retention", fields(Mode=found.mode, RetainUntilDate=until))
 
 
 async def put_retention(request: Request) -> Reply:
-    """An empty document takes the retention away, where that is allowed."""
+    """Sets a version's retention. An empty document removes it, if that is allowed."""
     document = grammar.read(request.document, "Retention", RETENTION_GRAMMAR)
     await _check_bucket(request)
     now_ns = int(request.services.clock.now() * 1e9)
@@ -149,17 +144,14 @@ async def get_legal_hold(request: Request) -> Reply:
     found = await _read(request)
     if found.legal_hold is None:
         raise _not_set()
-    return xml_reply(
-        f'{XML_DECLARATION}<LegalHold xmlns="{NAMESPACE}">'
-        f"<Status>{'ON' if found.legal_hold else 'OFF'}</Status></LegalHold>"
-    )
+    return xml_reply("LegalHold", fields(Status="ON" if found.legal_hold else "OFF"))
 
 
 async def put_legal_hold(request: Request) -> Reply:
     document = grammar.read(request.document, "LegalHold", LEGAL_HOLD_GRAMMAR)
     status = grammar.text(document, "Status")
     if status not in ("ON", "OFF"):
-        raise malformed("The Status of a LegalHold is ON or OFF")
+        raise malformed("The legal hold Status must be ON or OFF")
     await _check_bucket(request)
     await _protect(
         request, lambda there: replace(there, legal_hold=status == "ON"), Subresource.LEGAL_HOLD
@@ -197,7 +189,7 @@ def _not_set() -> CodedError:
 
 
 async def bypasses_governance(request: Request, key: str) -> bool:
-    """Whether the request overrides retentions in GOVERNANCE mode. AccessDenied where it may not."""
+    """Returns whether the request bypasses GOVERNANCE retention. Raises AuthError if it may not."""
     if request.headers.get("x-amz-bypass-governance-retention", "").lower() != "true":
         return False
     await request.allow("s3:BypassGovernanceRetention", request.bucket, key)
@@ -210,7 +202,7 @@ def is_requested(headers: Mapping[str, str]) -> bool:
 
 
 async def of_new_object(request: Request) -> dict[str, str]:
-    """The annotations of an object that is written with a protection of its own."""
+    """Returns the system metadata for the Object Lock headers of a write."""
     headers = request.headers
     if not is_requested(headers):
         return {}
@@ -242,7 +234,7 @@ def _mode(text: str) -> Mode:
     try:
         return Mode(text)
     except ValueError:
-        raise malformed("The Mode of a retention is GOVERNANCE or COMPLIANCE") from None
+        raise malformed("The retention Mode must be GOVERNANCE or COMPLIANCE") from None
 
 
 def _until(text: str, now_ns: int) -> int:
@@ -258,7 +250,7 @@ def _until(text: str, now_ns: int) -> int:
 
 
 def headers_of(protection: Protection) -> dict[str, list[tuple[bytes, bytes]]]:
-    """What GET and HEAD say of it, by the permission that it takes to know."""
+    """Returns the Object Lock response headers, grouped by the permission needed to read them."""
     found: dict[str, list[tuple[bytes, bytes]]] = {}
     if protection.mode is not None:
         found["s3:GetObjectRetention"] = [

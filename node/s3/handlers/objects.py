@@ -1,4 +1,4 @@
-"""Objects: put, get, head, delete."""
+"""Handlers for PutObject, GetObject, HeadObject and DeleteObject."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from node.s3.types import Reply, Request
 
 
 async def new_object(request: Request) -> NewObject:
-    """Headers, metadata and tags that a write gives; tags need a permission of their own."""
+    """Returns the attributes of a new object from the request headers, and authorizes those that need it."""
     headers = request.headers
     if are_routine(headers) and not (info := await request.info()).settings:
         return NewObject(headers=wire.stored_headers(headers), owner=info.owner)
@@ -76,7 +76,9 @@ async def put(request: Request) -> Reply:
         into=request.receive_into,
     )
     if wanted not in ("", body.checksum):
-        raise CodedError("BadDigest", f"The checksum you sent is no {wanted}, which you announced.")
+        raise CodedError(
+            "BadDigest", f"The request announces a {wanted} checksum but sends another algorithm's."
+        )
     record = await request.store.put(
         request.bucket,
         request.key,
@@ -88,7 +90,7 @@ async def put(request: Request) -> Reply:
     )
     reply = Reply(headers=[etag_header(record.etag), *checksum_headers(record.checksums)])
     info = request.known
-    # Events, replicas, versions and expiry come of settings, of the bucket as it was written to.
+    # Events, replication, versions and expiration all depend on the bucket's settings at the time of the write.
     if (
         info is None
         or info.settings
@@ -151,7 +153,7 @@ def _range_and_part(request: Request) -> tuple[ByteRange | None, int | None]:
 
 
 async def _if_range(request: Request, byte_range: ByteRange) -> ByteRange | None:
-    """The range if If-Range still holds, else the whole object (RFC 9110, 13.1.5)."""
+    """Returns the range if If-Range matches, or else None for the whole object (RFC 9110, 13.1.5)."""
     text = request.headers["if-range"]
     record = await request.store.head(
         request.bucket,
@@ -215,7 +217,7 @@ async def head(request: Request) -> Reply:
 
 
 def part_bounds(record: Record, part_number: int) -> tuple[int, int]:
-    """(start, end exclusive) of a part; an object that was put whole has one part."""
+    """Returns a part's start and exclusive end. An object that is not multipart has one part."""
     if "-" not in record.etag:
         if part_number == 1:
             return 0, record.size

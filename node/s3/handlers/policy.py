@@ -1,4 +1,4 @@
-"""Bucket policies: the JSON as it was written, and whether it is public."""
+"""Handlers for bucket policies and their public status."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from node.s3.authorization import acl, principals
 from node.s3.authorization.access import PUBLIC_ACCESS_BLOCK, blocked_flags
 from node.s3.authorization.principals import POLICY
 from node.s3.handlers.configuration import remove_setting
-from node.s3.messages.codec import NAMESPACE, XML_DECLARATION
 from node.s3.types import Reply, Request, xml_reply
+from node.xml_writer import fields
 
 _log = get_logger("holdfast.policies")
 
@@ -54,8 +54,8 @@ async def put(request: Request) -> Reply:
         principals.store_policy(settings, document, named.ids)
 
     await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
-    if said := policy_warnings(document):
-        _log.warning("a policy may not do what it says", bucket=request.bucket, doubts=said)
+    if warnings := policy_warnings(document):
+        _log.warning("bucket policy has warnings", bucket=request.bucket, doubts=warnings)
     return Reply(status=204)
 
 
@@ -68,7 +68,4 @@ async def status(request: Request) -> Reply:
     await request.store.head_bucket(request.bucket, deadline=request.deadline)
     rules = await request.services.access.rules(request.bucket, deadline=request.deadline)
     by_list = rules.acls_in_force and acl.is_public(rules.acl)
-    public = str(rules.policy_is_public or by_list).lower()
-    return xml_reply(
-        f'{XML_DECLARATION}<PolicyStatus xmlns="{NAMESPACE}"><IsPublic>{public}</IsPublic></PolicyStatus>'
-    )
+    return xml_reply("PolicyStatus", fields(IsPublic=rules.policy_is_public or by_list))

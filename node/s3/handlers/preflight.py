@@ -1,4 +1,4 @@
-"""What a browser asks before a page of another site may send its request: no credentials come with it."""
+"""Handler for CORS preflight (OPTIONS) requests, which carry no credentials."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ async def preflight(request: Request) -> Reply:
 
 
 async def _check_signature(request: Request, method: str) -> None:
-    """Of the request that is to come, which is presigned and so known already. AuthError."""
+    """Verifies the presigned URL for the request that will follow the preflight. Raises AuthError."""
     parts = RequestParts(
         method,
         request.raw_path,

@@ -1,4 +1,4 @@
-"""PutBucketReplication: who sets it up hands S3 a role, whose rights count for what is copied."""
+"""Handler for PutBucketReplication, which passes S3 the role whose permissions replication uses."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _MAKING = ("iam:CreateRole", "iam:PutRolePolicy")
 
 
 async def put(request: Request) -> Reply:
-    """Its destinations must be at endpoints that this server has."""
+    """Stores the configuration. Every destination must be at a configured remote target."""
     document = grammar.read(request.document, REPLICATION.root, REPLICATION.grammar)
     rules = replication.parse_rules(document)
     for rule in rules:
@@ -38,8 +38,10 @@ async def put(request: Request) -> Reply:
 
 
 async def _passed(request: Request, arn: str) -> str:
-    """The id of the role, which the caller may hand to S3. "": there is none, and all is copied: for those who could
-    make such a role.
+    """Checks iam:PassRole and returns the role's id.
+
+    Returns "" if the role does not exist. Everything is then replicated, so the caller must be allowed to create
+    roles.
     """
     identity = request.services.identity
     context = {**request.context, "iam:PassedToService": _S3}

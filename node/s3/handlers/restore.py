@@ -1,4 +1,4 @@
-"""RestoreObject: data that lies at another endpoint is here, too, for some days."""
+"""Handler for RestoreObject, which makes a temporary local copy of an object in cold storage."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ _MAX_DAYS = 36_500
 
 
 async def restore(request: Request) -> Reply:
-    """How quickly (`Tier`) is up to the endpoint. 202: a copy is on its way; 200: it is here, and has a new end."""
+    """Returns 202 if a restore was started, or 200 if an existing copy got a new expiry. `Tier` is ignored."""
     document = grammar.read(request.document, "RestoreRequest", _GRAMMAR)
     if document.find("{*}Days") is None:
-        raise CodedError("MalformedXML", "A RestoreRequest says for how many Days")
+        raise CodedError("MalformedXML", "RestoreRequest must specify Days")
     days = integer(grammar.text(document, "Days"), "Days", 1, _MAX_DAYS)
     record = await head_record(request)
     services = request.services

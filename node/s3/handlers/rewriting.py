@@ -1,9 +1,9 @@
-"""Writes an object again and keeps everything that was not edited: the console's "Save metadata" and "Restore".
+"""Rewrites an object in place, keeping everything that was not edited: the console's "Save metadata" and "Restore".
 
-CopyObject drops the encryption, ACL, retention and website redirect of its source unless the request repeats them, and
-HeadObject does not return all of them. So they are taken from the stored record. They are stated as the headers of a
-CopyObject request, which means that policies and their conditions apply: a caller who may not set one of them is
-refused, and nothing is dropped.
+CopyObject drops the encryption, ACL, retention and website redirect of its source unless the request repeats them,
+and HeadObject does not return all of them. They are therefore taken from the stored record and passed as CopyObject
+headers, so that policies and their conditions apply. A caller who may not set one of them is denied; nothing is
+dropped.
 """
 
 from __future__ import annotations

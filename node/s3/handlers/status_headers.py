@@ -1,4 +1,4 @@
-"""What an answer says of an object by its bucket's settings: the null version, how long it stays, its protection."""
+"""Object response headers that depend on bucket settings: expiration, null version id, tag count and Object Lock."""
 
 from __future__ import annotations
 
@@ -18,14 +18,13 @@ from node.s3.messages import codec
 from node.s3.messages.codec import Headers
 from node.s3.types import Request
 
-HEADERS_TIMEOUT_S = 1.0  # for what an answer says beside the object itself
+HEADERS_TIMEOUT_S = 1.0  # for looking up the values of these headers
 
 
 async def status_headers(request: Request, record: Record, *, read: bool = False) -> Headers:
-    """For an answer about this version. `read`: by GET and HEAD, who are told of the null version, its protection and
-    the number of its tags, too.
+    """Returns the expiration header and, for GET and HEAD (`read`), the other status headers.
 
-    An object whose bucket cannot be asked now is given without them.
+    If the bucket's settings are unavailable, the object is served without these headers.
     """
     found: Headers = []
     clock = request.services.clock
@@ -58,7 +57,7 @@ def _expiration(request: Request, info: BucketInfo, record: Record) -> Headers:
 
 
 async def _tag_count(request: Request, record: Record) -> Headers:
-    """For who may read the tags."""
+    """Returns x-amz-tagging-count if the caller may read the tags."""
     version = "Version" if "versionId" in request.query else ""
     with suppress(AuthError):
         await request.allow(f"s3:GetObject{version}Tagging", request.bucket, request.key)
@@ -67,7 +66,7 @@ async def _tag_count(request: Request, record: Record) -> Headers:
 
 
 async def _protection(request: Request, record: Record) -> Headers:
-    """Each part of it for who may ask for it by its own operation."""
+    """Returns the retention and legal hold headers that the caller is allowed to read."""
     protection = await request.store.protection(
         request.bucket, request.key, record, deadline=request.deadline
     )

@@ -1,4 +1,4 @@
-"""The handler of every row that is known by name and not done."""
+"""Handler that returns NotImplemented for S3 operations that Holdfast recognizes but does not support."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Buckets as web sites: their configuration, and the pages that visitors of BUCKET.<website domain> get.
+"""Handlers for static website hosting: the configuration, and the pages served at BUCKET.<website domain>.
 
-Visitors have no credentials: what they may read, the bucket's policy says, as for any anonymous request.
+Website requests are anonymous, and are authorized like any other anonymous request.
 """
 
 from __future__ import annotations
@@ -16,9 +16,10 @@ from node.s3.handlers import objects
 from node.s3.handlers.configuration import Configuration
 from node.s3.handlers.steps.execution import perform
 from node.s3.messages import headers as wire
-from node.s3.messages.codec import Headers, escape_told
+from node.s3.messages.codec import Headers
 from node.s3.types import Reply, Request
 from node.s3.website import Site
+from node.xml_writer import element, fields, legal
 
 CONFIGURATION = Configuration(
     setting=website.WEBSITE,
@@ -36,13 +37,13 @@ async def put(request: Request) -> Reply:
     if not request.services.website_domain:
         raise CodedError(
             "NotImplemented",
-            "This server serves no web sites: its operator has to set HOLDFAST_WEBSITE_DOMAIN",
+            "Static website hosting is disabled. An operator must set HOLDFAST_WEBSITE_DOMAIN to enable it.",
         )
     return await CONFIGURATION.put(request)
 
 
 async def page(request: Request) -> Reply:
-    """What a visitor gets: a document, a redirect, or an error that a person can read."""
+    """Serves a website request with an object, a redirect or an error page."""
     asked, site = request.key, Site()
     try:
         site = await _site(request)
@@ -83,8 +84,8 @@ async def _document(request: Request, site: Site) -> Reply:
 
 
 async def _object(request: Request, key: str) -> Reply:
-    """The object, or where it sends its visitors."""
-    check_key(key)  # an index makes it longer
+    """Serves an object, or the redirect that is stored with it."""
+    check_key(key)  # the index suffix may make the key too long
     request.key = key
     await request.allow("s3:GetObject", request.bucket, key)
     reply = await perform(request, objects.head if request.method == "HEAD" else objects.get)
@@ -97,7 +98,7 @@ async def _object(request: Request, key: str) -> Reply:
 
 
 async def _is_there(request: Request, key: str) -> bool:
-    """Whether the visitor may read it, too."""
+    """Returns whether the object exists and the caller may read it."""
     try:
         check_key(key)
         await request.allow("s3:GetObject", request.bucket, key)
@@ -108,28 +109,32 @@ async def _is_there(request: Request, key: str) -> bool:
 
 
 async def _error_document(request: Request, site: Site, fault: Fault) -> Reply | None:
-    """The site's own, if it has one that the visitor may read."""
+    """Serves the site's error document, if it has one that the caller may read."""
     if not site.error_key:
         return None
-    request.headers = {}  # ranges and conditions were meant for another document
+    request.headers = {}  # ranges and conditions applied to the original object
     try:
         reply = await _object(request, site.error_key)
     except (AuthError, ClientError):
         return None
-    if reply.status == 200:  # not where it sends visitors elsewhere
+    if reply.status == 200:  # a redirect keeps its status
         reply.status = fault.status
     return reply
 
 
 def _error_page(request: Request, fault: Fault) -> Reply:
     title = f"{fault.status} {HTTPStatus(fault.status).phrase}"
-    text = (
-        f"<!DOCTYPE html>\n<html><head><title>{title}</title></head><body><h1>{title}</h1>"
-        f"<ul><li>Code: {fault.code}</li><li>Message: {escape_told(fault.message)}</li>"
-        f"<li>RequestId: {request.request_id}</li></ul></body></html>\n"
+    details = (
+        f"Code: {fault.code}",
+        f"Message: {fault.message}",
+        f"RequestId: {request.request_id}",
     )
+    items = [element("li", legal(line)) for line in details]
+    html = element("html", fields(head=fields(title=title), body=fields(h1=title, ul=items)))
     headers: Headers = [(b"Content-Type", b"text/html; charset=utf-8")]
-    return Reply(status=fault.status, headers=headers, body=text.encode())
+    return Reply(
+        status=fault.status, headers=headers, body=html.encode("<!DOCTYPE html>\n") + b"\n"
+    )
 
 
 def _moved(request: Request, redirect: website.Redirect, key: str, matched: str = "") -> Reply:

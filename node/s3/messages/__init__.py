@@ -1,0 +1,1 @@
+"""S3 wire formats: headers, request bodies, forms and XML documents."""

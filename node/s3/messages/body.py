@@ -1,11 +1,11 @@
-"""A request's payload over ASGI, framing removed, digests checked: node.model.objects.Body.
+"""Reads a request body over ASGI, removes its framing and verifies its digests. Implements
+`node.model.objects.Body`.
 
-Theory of operation. `readinto` fills the stripe buffers that the object layer gives. Our own server
-reads the socket into them (node.http.body_reader); what carries framing, and what comes by another server, is
-pulled as ASGI messages, whose chunks are copied once. Nothing is hashed there: the object layer calls
-`digest` on the filled buffer in a worker thread. `finish` drains what the framing still holds (the last
-chunk, trailers), then compares every digest that was claimed. The first `receive()` or `into()` is what
-sends 100 Continue, so a body is built freely and read only when its request was admitted.
+`readinto` fills the object layer's stripe buffers. Holdfast's own server reads the socket directly into them
+(node.http.body_reader). A framed body, or one from another server, arrives as ASGI messages and is copied once. The
+object layer then calls `digest` on each buffer in a worker thread. `finish` reads the remaining framing (last
+chunk, trailers) and compares every digest that the client sent. The first read sends 100 Continue, so a body can be
+constructed at any time but must be read only after its request was admitted.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from node.s3.messages import headers as wire
 
 
 class RequestBody:
-    """See the module. `size` is the decoded size in bytes."""
+    """The body of one request. `size` is its decoded size in bytes."""
 
     __slots__ = (
         "_claimed",
@@ -62,7 +62,7 @@ class RequestBody:
         wanted_algorithm: str = "",
         into: ReceiveInto | None = None,
     ) -> None:
-        """`into`: the way past ASGI messages, for a body without framing."""
+        """`into` reads an unframed body directly, without ASGI messages."""
         self.size = size
         self._receive = receive
         self._into = into
@@ -84,7 +84,7 @@ class RequestBody:
         self._ended = False
 
     def want(self, algorithm: str) -> None:
-        """Compute `algorithm` too (the one a multipart upload was created with). Before any byte is read."""
+        """Also computes `algorithm`, such as that of a multipart upload. Must be called before reading."""
         if not algorithm:
             return
         self._kept.add(algorithm)
@@ -140,7 +140,7 @@ class RequestBody:
         trailers = self._finish_framing()
         found = {name: text_of(digest) for name, digest in self._digests.items()}
         self._compare(found, trailers)
-        # A SHA-256 that only the signature asked for is no checksum of the object.
+        # A SHA-256 that only the signature required is not stored as an object checksum.
         kept = {name: value for name, value in found.items() if name in self._kept}
         return BodyResult(md5_hex=self._md5.hexdigest(), checksums=kept)
 
@@ -181,7 +181,7 @@ class RequestBody:
         check_claims(claimed, found)
 
     async def _pull(self) -> None:
-        """One more ASGI message. `receive` is bounded: it says STALLED when the client sends nothing."""
+        """Reads one ASGI message. `receive` returns STALLED if the client times out."""
         message = await self._receive()
         if message["type"] != "http.request":
             if message["type"] == STALLED:
@@ -206,7 +206,7 @@ class RequestBody:
 
 
 def check_claims(claimed: Mapping[str, str], found: Mapping[str, str]) -> None:
-    """Whether the checksums that a client sent are those of what came."""
+    """Raises BadDigest unless the client's checksums match the computed ones."""
     for algorithm, value in claimed.items():
         if value != found[algorithm]:
             raise CodedError(
@@ -254,7 +254,7 @@ def open_body(
     wanted_algorithm: str = "",
     into: ReceiveInto | None = None,
 ) -> RequestBody:
-    """The body that `headers` announce. Reads nothing; raises ClientError for contradictions."""
+    """Returns the body that `headers` describe, without reading it. Raises ClientError for invalid headers."""
     streaming = auth.payload.streaming
     size = _announced_size(headers, streaming)
     if size > max_bytes:
@@ -294,7 +294,7 @@ def open_body(
         claimed=claimed,
         trailer_algorithm=trailer_algorithm,
         wanted_algorithm=wanted_algorithm,
-        # By Content-Length, or the server does not know the end; and large, or it is all here by now.
+        # Direct reads need a Content-Length, and a small body has already arrived.
         into=into if decoder is None and size > limits.SMALL_BODY_BYTES else None,
     )
 

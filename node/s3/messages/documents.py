@@ -1,4 +1,4 @@
-"""XML documents that clients send. DOCTYPE is refused; size, depth and number of elements are capped."""
+"""Parses XML request bodies. DOCTYPE is rejected, and the depth and number of elements are limited."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ MAX_XML_DEPTH = 16
 _BLANKS = b" \t\r\n"
 _UTF_8 = re.compile(
     rb"""\s*<\?xml[^>]{1,80}encoding=["']utf8["']""", re.IGNORECASE
-)  # as many spell it
+)  # a common misspelling of UTF-8
 _OF_DELETED = frozenset({"Key", "VersionId", "ETag"})
 _OF_BUCKET = frozenset({"LocationConstraint", "Tags"})
 _OF_PART = frozenset({f"Checksum{name}" for name in ALGORITHMS})
 
 
 class _TooLarge(ValueError):
-    """More elements, or deeper ones, than any S3 document has."""
+    """The document has more elements or deeper nesting than any valid S3 document."""
 
 
 class _CappedBuilder(TreeBuilder):
@@ -58,9 +58,10 @@ def malformed(message: str = "") -> CodedError:
 
 
 def parse(data: bytes, root: str) -> Element:
-    """The document's root element, which must be `root`. Raises MalformedXML.
+    """Returns the document's root element, which must be named `root`. Raises MalformedXML.
 
-    Its declaration says how it is written, unless a mark does: editors that save it anew leave the declaration alone.
+    A byte order mark overrides the declared encoding, because editors re-encode files without updating the
+    declaration.
     """
     mark = text_files.encoding_of(data)
     misspelt = _UTF_8.match(data) is not None
@@ -74,9 +75,7 @@ def parse(data: bytes, root: str) -> Element:
     try:
         if mark:
             data = data.decode(mark).encode()
-        parser.feed(
-            data.lstrip(_BLANKS)
-        )  # lines in front of the declaration, which is to come first
+        parser.feed(data.lstrip(_BLANKS))  # tolerate blank lines before the declaration
         element: Element = parser.close()
     except (ParseError, DefusedXmlException, _TooLarge, ValueError, LookupError):
         raise malformed() from None
@@ -86,17 +85,17 @@ def parse(data: bytes, root: str) -> Element:
 
 
 def local(tag: str) -> str:
-    """An element's name without its namespace."""
+    """Returns an element's name without its namespace."""
     return tag.rpartition("}")[2]
 
 
 def children(element: Element, name: str) -> Iterator[Element]:
-    """The children of this name."""
+    """Returns the children with this name."""
     return (child for child in element if local(child.tag) == name)
 
 
 def _fields(element: Element) -> dict[str, str]:
-    """Text of the children by name; a name that comes twice is malformed."""
+    """Returns the text of each child by name. Raises MalformedXML for a repeated name."""
     found: dict[str, str] = {}
     for child in element:
         name = local(child.tag)
@@ -107,13 +106,13 @@ def _fields(element: Element) -> dict[str, str]:
 
 
 def _refuse_rest(asked: Set[str], known: Set[str]) -> None:
-    """What is not known may be a condition: to pass over it would do what nobody asked for."""
+    """Rejects unknown elements, because ignoring one could drop a condition that the client relies on."""
     for name in sorted(asked - known):
         raise CodedError("NotImplemented", f"{name[:100]} is not implemented")
 
 
 def location_constraint(data: bytes) -> str:
-    """CreateBucketConfiguration; "" when none is asked for."""
+    """Returns the LocationConstraint of a CreateBucketConfiguration, or ""."""
     if not data.strip():
         return ""
     fields = _fields(parse(data, "CreateBucketConfiguration"))
@@ -134,7 +133,7 @@ class DeleteEntry:
 
 
 def delete_entries(data: bytes) -> tuple[bool, list[DeleteEntry]]:
-    """(quiet, entries) of a Delete document of 1 to 1,000 keys."""
+    """Returns the Quiet flag and the 1 to 1,000 entries of a Delete document."""
     root = parse(data, "Delete")
     quiet = any((child.text or "").strip().lower() == "true" for child in children(root, "Quiet"))
     entries = []
@@ -155,7 +154,7 @@ def delete_entries(data: bytes) -> tuple[bool, list[DeleteEntry]]:
 
 
 def completed_parts(data: bytes) -> tuple[CompletedPart, ...]:
-    """The parts of a CompleteMultipartUpload document, in ascending order."""
+    """Returns the parts of a CompleteMultipartUpload document, which must be in ascending order."""
     root = parse(data, "CompleteMultipartUpload")
     parts: list[CompletedPart] = []
     for child in children(root, "Part"):

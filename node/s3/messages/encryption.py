@@ -1,4 +1,4 @@
-"""The headers of server-side encryption: what a client wants, and what it is told."""
+"""Parses and builds the server-side encryption headers."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _COPY_SOURCE = "x-amz-copy-source-server-side-encryption-customer-"
 
 
 def wanted(headers: Mapping[str, str]) -> Encryption | None:
-    """None: as the bucket has it. InvalidArgument, InvalidRequest."""
+    """Returns the requested encryption, or None for the bucket's default. Raises CodedError for invalid headers."""
     key = customer_key(headers)
     method = headers.get(_SSE)
     if key:
@@ -36,7 +36,7 @@ def wanted(headers: Mapping[str, str]) -> Encryption | None:
         if key_id or context:
             raise CodedError(
                 "InvalidArgument",
-                f"{_SSE} must be aws:kms where a key or a context is given",
+                f"{_SSE} must be aws:kms if a key id or an encryption context is specified",
                 ArgumentName=_SSE,
             )
         return None
@@ -50,14 +50,14 @@ def wanted(headers: Mapping[str, str]) -> Encryption | None:
     if method == Method.S3 and (key_id or context):
         raise CodedError(
             "InvalidArgument",
-            "A key or a context does not go with this encryption method",
+            "This encryption method does not accept a key id or an encryption context",
             ArgumentName=_SSE,
         )
     return Encryption(method=method, key_id=key_name(key_id), context=context)
 
 
 def refuse_choice(headers: Mapping[str, str]) -> None:
-    """Who reads does not choose how an object is encrypted."""
+    """Rejects x-amz-server-side-encryption on a read."""
     if _SSE in headers:
         raise CodedError(
             "InvalidArgument",
@@ -68,7 +68,7 @@ def refuse_choice(headers: Mapping[str, str]) -> None:
 
 
 def customer_key(headers: Mapping[str, str], prefix: str = _CUSTOMER) -> bytes:
-    """The client's key; b"" where it gives none. InvalidArgument."""
+    """Returns the SSE-C key, or b"" if there is none. Raises InvalidArgument."""
     names = ("algorithm", "key", "key-md5")
     given = {name: headers[prefix + name] for name in names if prefix + name in headers}
     if not given:
@@ -96,7 +96,7 @@ def customer_key(headers: Mapping[str, str], prefix: str = _CUSTOMER) -> bytes:
 
 
 def source_customer_key(headers: Mapping[str, str]) -> bytes:
-    """Of the object that is copied."""
+    """Returns the SSE-C key of the copy source."""
     return customer_key(headers, _COPY_SOURCE)
 
 
@@ -105,7 +105,7 @@ def _wrong(name: str, message: str) -> CodedError:
 
 
 def encryption_headers(system: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
-    """What a reply says of how an object is encrypted; `system`: of its record."""
+    """Returns the encryption response headers for a record's system metadata."""
     method = system.get(METHOD)
     if method is None:
         return []

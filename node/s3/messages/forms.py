@@ -1,6 +1,6 @@
-"""A form with a file (multipart/form-data), read as it comes: the fields first, then the file piece by piece.
+"""Streaming parser for a multipart/form-data upload: the fields first, then the file in chunks.
 
-What stands behind the file is read and ignored, as S3 has it: the submit button of a page stands there.
+As in S3, fields after the file, such as a submit button, are read and ignored.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _MAX_PARTS = 256
 
 
 class Form:
-    """`body` is the whole request's. Call `fields`, then `take` until it gives nothing."""
+    """Parses a request body as a form. Call `fields`, then `take` until it returns nothing, then `finish`."""
 
     def __init__(self, body: Body, content_type: str) -> None:
         kind, options = parse_options_header(content_type)
@@ -61,7 +61,7 @@ class Form:
             raise _malformed() from None
 
     async def fields(self) -> dict[str, str]:
-        """The fields in front of the file, names in lower case."""
+        """Returns the fields that precede the file, with lower-case names."""
         while not self._file_begun:
             if not await self._pull():
                 raise CodedError(
@@ -70,7 +70,7 @@ class Form:
         return self._fields
 
     async def take(self, most: int) -> bytes:
-        """The next `most` bytes of the file, fewer at its end."""
+        """Returns the next `most` bytes of the file, or fewer at its end."""
         while len(self._file) < most and not self._file_ended:
             if not await self._pull():
                 raise _malformed()
@@ -79,7 +79,7 @@ class Form:
         return piece
 
     async def finish(self) -> None:
-        """Reads what is left, so that nothing is stored of a form that was cut off."""
+        """Reads the rest of the body. Raises if the form is truncated, so that it is not stored."""
         while await self._pull():
             pass
         if not self._ended:
@@ -87,7 +87,7 @@ class Form:
         await self._body.finish()
 
     async def _pull(self) -> bool:
-        """Parses one more block; False when there is none."""
+        """Parses one more block. Returns False at the end of the body."""
         if not self._left:
             return False
         view = self._block[: min(self._left, _BLOCK_BYTES)]
@@ -99,7 +99,7 @@ class Form:
             raise _malformed() from None
         return True
 
-    # ---- what the parser tells --------------------------------------------------------------------------
+    # ---- parser callbacks ----
     def _part_begins(self) -> None:
         self._parts += 1
         if self._parts > _MAX_PARTS:

@@ -1,9 +1,9 @@
-"""What may stand in the configuration documents of S3, and how they are kept.
+"""Validates S3 configuration documents against a grammar, and serializes them for storage.
 
-A grammar names the children of each element: `?` at most once, `*` any number, `+` once or more, else exactly
-once; an element it does not name holds text. What no grammar has is refused when it is written, since to ignore
-it would keep a promise that nobody made. A document is kept in one plain form, so that it reads back as it was meant
-whatever prefixes and encoding it came in. Contract tests compare the grammars with botocore's model.
+A grammar lists the children of each element: `?` at most once, `*` any number, `+` at least once, otherwise exactly
+once. An element that is not listed contains text. Unknown elements are rejected, because a client would assume that
+they take effect. Documents are stored in a canonical form, independent of namespace prefixes and encoding. Contract
+tests compare the grammars with botocore's model.
 """
 
 from __future__ import annotations
@@ -11,20 +11,21 @@ from __future__ import annotations
 from collections.abc import Mapping
 from xml.etree.ElementTree import Element
 
-from node import limits
+from node import limits, xml_writer
 from node.errors import CodedError
 from node.s3.messages import documents
-from node.s3.messages.codec import NAMESPACE, escape
+from node.s3.messages.codec import NAMESPACE
+from node.xml_writer import Xml
 
 Grammar = Mapping[str, str]
-REFUSED = "..."  # of an element that S3 has and nobody here carries out: 501 by its name
+REFUSED = "..."  # marks an element that S3 defines and Holdfast rejects with 501
 
-_XSI = "http://www.w3.org/2001/XMLSchema-instance"
-_TYPE = f"{{{_XSI}}}type"  # the one attribute that S3 has: what a Grantee is
+XSI = "http://www.w3.org/2001/XMLSchema-instance"
+_TYPE = f"{{{XSI}}}type"  # S3's only attribute: the type of a Grantee
 
 
 def read(data: bytes, root: str, grammar: Grammar) -> Element:
-    """The document's root, checked. MalformedXML names what is wrong, NotImplemented what nobody does."""
+    """Parses and validates a document and returns its root. Raises MalformedXML or NotImplemented."""
     if len(data) > limits.MAX_CONFIGURATION_BYTES:
         raise CodedError(
             "MaxMessageLengthExceeded",
@@ -45,7 +46,7 @@ def _check(element: Element, grammar: Grammar) -> None:
     for child in element:
         child_name = documents.local(child.tag)
         if child_name not in known:
-            raise documents.malformed(f"The element {child_name[:100]} is not known in {name}")
+            raise documents.malformed(f"The element {child_name[:100]} is not allowed in {name}")
         counts[child_name] += 1
         _check(child, grammar)
     for child_name, count in counts.items():
@@ -57,23 +58,22 @@ def _check(element: Element, grammar: Grammar) -> None:
 
 
 def text_of(element: Element) -> str:
-    """The document in the form in which it is kept and given back."""
-    return _written(element, f' xmlns="{NAMESPACE}"')
+    """Returns the document in its canonical stored form."""
+    return _serialized(element, {"xmlns": NAMESPACE}).markup
 
 
-def _written(element: Element, attributes: str = "") -> str:
-    name = documents.local(element.tag)
+def _serialized(element: Element, attributes: dict[str, str]) -> Xml:
     if _TYPE in element.attrib:
-        attributes += f' xmlns:xsi="{_XSI}" xsi:type="{escape(element.attrib[_TYPE])}"'
-    inside = "".join(_written(child) for child in element) or escape(element.text or "")
-    return f"<{name}{attributes}>{inside}</{name}>"
+        attributes |= {"xmlns:xsi": XSI, "xsi:type": element.attrib[_TYPE]}
+    content = [_serialized(child, {}) for child in element] or element.text
+    return xml_writer.element(documents.local(element.tag), content, attributes=attributes)
 
 
 def texts(element: Element, name: str) -> list[str]:
-    """The texts of all children of this name."""
+    """Returns the text of every child with this name."""
     return [child.text or "" for child in documents.children(element, name)]
 
 
 def text(element: Element, name: str, default: str = "") -> str:
-    """The text of the first child of this name."""
+    """Returns the text of the first child with this name."""
     return next(iter(texts(element, name)), default)

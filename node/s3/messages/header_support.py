@@ -1,8 +1,8 @@
-"""What requests may say in headers beside their operation: each that S3 has is done, refused by its name, or harmless.
+"""Classifies every S3 request header as supported, rejected or safely ignored.
 
-A contract test holds this table against botocore's model, so that what a new SDK brings is decided here. A client that
-is newer than this program may bring more: of the families that promise protection or set a condition, whatever is not
-known is refused, since to pass over it would break a promise that the client relies on.
+A contract test compares these tables with botocore's model, so every header of a new SDK must be classified here.
+Unknown headers that look like conditions or data protection settings are rejected, because the client would rely on
+them taking effect.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from node.errors import CodedError
 from node.s3.messages.headers import CHECKSUM_HEADERS
 
-# Refused, but for the value that asks for nothing.
+# Rejected unless they have this no-op value.
 REFUSED: Mapping[str, str] = {
     "x-amz-bucket-namespace": "global",
     "x-amz-if-match-initiated-time": "",
@@ -23,24 +23,24 @@ REFUSED: Mapping[str, str] = {
     "x-amz-object-lock-event-hold-duration-years": "",
     "x-amz-write-offset-bytes": "false",
 }
-# Taken, and nothing is done: why that is right.
+# Accepted without effect, with the reason why that is correct.
 IGNORED: Mapping[str, str] = {
-    "x-amz-bucket-object-lock-token": "the lock can be turned on for any bucket",
-    "x-amz-confirm-remove-self-bucket-access": "root is above all policies, so nobody locks a bucket for good",
-    "x-amz-mfa": "no bucket can have MFA delete",
-    "x-amz-object-annotation-directive": "no object has annotations",
-    "x-amz-optional-object-attributes": "asks how far objects are restored, and none is ever archived",
-    "x-amz-server-side-encryption-bucket-key-enabled": "saves calls to a key service, and none are made",
-    "x-amz-skip-destination-validation": "no destination is asked when it is set",
+    "x-amz-bucket-object-lock-token": "Object Lock can be enabled on any bucket",
+    "x-amz-confirm-remove-self-bucket-access": "root bypasses all policies, so no lockout is permanent",
+    "x-amz-mfa": "MFA delete cannot be enabled",
+    "x-amz-object-annotation-directive": "objects have no annotations",
+    "x-amz-optional-object-attributes": "listings do not report restore status",
+    "x-amz-server-side-encryption-bucket-key-enabled": "it only reduces the number of requests to AWS KMS",
+    "x-amz-skip-destination-validation": "destinations are not contacted when they are configured",
 }
-# The same for one operation alone.
+# Accepted without effect in one operation only.
 IGNORED_IN: Mapping[str, Mapping[str, str]] = {
     "ListParts": dict.fromkeys(
         (
             f"x-amz-server-side-encryption-customer-{each}"
             for each in ("algorithm", "key", "key-md5")
         ),
-        "what it lists is not under the key",
+        "the list of parts is not encrypted with the key",
     )
 }
 _SUPPORTED = """
@@ -62,7 +62,7 @@ x-amz-website-redirect-location
 """
 SUPPORTED = frozenset(_SUPPORTED.split()) | CHECKSUM_HEADERS.keys()
 
-# Of these, what nobody here knows is refused.
+# Unknown headers with these prefixes are rejected.
 FAMILIES = (
     "x-amz-checksum-",
     "x-amz-copy-source-",
@@ -71,26 +71,26 @@ FAMILIES = (
     "x-amz-object-lock-",
     "x-amz-server-side-encryption-",
 )
-# What nearly every request has besides: most need one look.
+# Common HTTP and SDK headers, so that most requests pass with one set comparison.
 _OF_HTTP = """
 accept accept-encoding amz-sdk-invocation-id amz-sdk-request authorization cache-control connection
 content-disposition content-encoding content-language content-length content-md5 content-type date expect expires host
 if-match if-modified-since if-none-match if-unmodified-since range transfer-encoding user-agent
 """
 _PASSED = SUPPORTED | IGNORED.keys() | frozenset(_OF_HTTP.split())
-# What SDKs send by themselves, and what says no more than how a body comes or is to be served.
+# Headers that SDKs add automatically, or that only describe how a body is sent or served.
 _ROUTINE = frozenset(
     {"x-amz-checksum-mode", "x-amz-content-sha256", "x-amz-date", "x-amz-decoded-content-length"}
     | {"x-amz-sdk-checksum-algorithm", "x-amz-security-token", "x-amz-trailer", "x-amz-user-agent"}
     | {name for name in _OF_HTTP.split() if not name.startswith("if-")}
     | CHECKSUM_HEADERS.keys()
 )
-# Whether headers ask for no feature: no condition, metadata, tag, grant, lock or key, and nothing unknown.
+# True if the headers request no feature (condition, metadata, tag, grant, lock, key) and none is unknown.
 are_routine = _ROUTINE.issuperset
 
 
 def check(headers: Mapping[str, str]) -> None:
-    """Raises NotImplemented for a header that asks for what nobody here does."""
+    """Raises NotImplemented for a header that requests an unsupported feature."""
     if _PASSED.issuperset(headers):
         return
     for name, value in headers.items():

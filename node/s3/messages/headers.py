@@ -1,4 +1,4 @@
-"""What requests say in headers, as values of the object layer: conditions, ranges, metadata, checksums, copies."""
+"""Parses S3 request headers: conditions, ranges, metadata, tags, checksums and copy sources."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ STORED_HEADERS = (
     REDIRECT_LOCATION,
 )
 _META = "x-amz-meta-"
-_MAX_DIGITS = 40  # of a position in a range: some ask up to the largest number that they know
+_MAX_DIGITS = 40  # in a range position; some clients send their largest integer
 _CONDITION_NAMES = {
     prefix: tuple(
         f"{prefix}if-{name}"
@@ -37,7 +37,7 @@ _CONDITION_NAMES = {
 
 
 def conditions(headers: Mapping[str, str], prefix: str = "") -> Conditions:
-    """The four conditions; `prefix` is "x-amz-copy-source-" for those on a copy's source."""
+    """Parses the four If-* headers. `prefix` is "x-amz-copy-source-" for conditions on a copy source."""
     match, none_match, modified, unmodified = _CONDITION_NAMES[prefix]
     since, until = headers.get(modified), headers.get(unmodified)
     if since is None and until is None and match not in headers and none_match not in headers:
@@ -57,17 +57,17 @@ def _etags(text: str) -> tuple[str, ...]:
 
 
 def write_conditions(headers: Mapping[str, str]) -> Conditions:
-    """Conditions on a write: If-Match with one ETag, and If-None-Match."""
+    """Parses the conditions of a write: If-Match with one ETag, and If-None-Match."""
     if "if-match" not in headers and "if-none-match" not in headers:
         return NO_CONDITIONS
     found = conditions(headers)
     if len(found.if_match) > 1:
-        raise not_implemented("If-Match", "If-Match takes one ETag on a write")
+        raise not_implemented("If-Match", "If-Match must contain a single ETag on a write")
     return Conditions(if_match=found.if_match, if_none_match=found.if_none_match)
 
 
 def byte_range(text: str) -> ByteRange | None:
-    """One range in any of its forms; None for what is to be ignored (malformed, several ranges)."""
+    """Parses a Range header. Returns None if it must be ignored because it is malformed or has several ranges."""
     unit, equals, spec = text.partition("=")
     if not equals or unit.strip().lower() != "bytes" or "," in spec:
         return None
@@ -87,7 +87,7 @@ def _digits(text: str) -> bool:
 
 
 def copy_range(text: str) -> ByteRange:
-    """x-amz-copy-source-range: only bytes=first-last."""
+    """Parses x-amz-copy-source-range, which must have the form bytes=first-last."""
     found = byte_range(text)
     if found is None or found.first is None or found.last is None:
         raise CodedError(
@@ -101,11 +101,11 @@ def copy_range(text: str) -> ByteRange:
 
 
 def resolve_range(wanted: ByteRange, size: int) -> tuple[int, int]:
-    """(start, end exclusive) of a range in `size` bytes; raises InvalidRange."""
+    """Returns the start and exclusive end of a range in an object of `size` bytes. Raises InvalidRange."""
     if wanted.first is None:
         start = max(0, size - (wanted.last or 0))
         end = size
-        satisfiable = bool(wanted.last)  # of an empty object, too: its last bytes are none
+        satisfiable = bool(wanted.last)  # even for an empty object
     else:
         start = wanted.first
         end = size if wanted.last is None else min(size, wanted.last + 1)
@@ -120,7 +120,7 @@ def resolve_range(wanted: ByteRange, size: int) -> tuple[int, int]:
 
 
 def stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
-    """The representation headers an object keeps. The framing of aws-chunked is never kept."""
+    """Returns the headers that are stored with an object. The aws-chunked encoding is never stored."""
     found = {name: headers[name] for name in STORED_HEADERS if headers.get(name)}
     if not found.get(REDIRECT_LOCATION, "/").startswith(("/", "http://", "https://")):
         raise CodedError(
@@ -136,7 +136,7 @@ def stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
 
 
 def metadata(headers: Mapping[str, str]) -> dict[str, str]:
-    """User metadata without the prefix; bytes beyond ASCII travel as Latin-1 and back unchanged."""
+    """Returns the user metadata without its prefix. Non-ASCII bytes round-trip as Latin-1."""
     found = {name[len(_META) :]: value for name, value in headers.items() if name.startswith(_META)}
     size = sum(len(name) + len(value) for name, value in found.items())
     if size > limits.MAX_METADATA_BYTES:
@@ -160,7 +160,7 @@ def check_tags(tags: Mapping[str, str], most: int = limits.MAX_TAGS) -> None:
 
 
 def tagging(text: str) -> dict[str, str]:
-    """The x-amz-tagging header: URL-encoded pairs. Listed by name, however they came."""
+    """Parses the URL-encoded x-amz-tagging header, and returns the tags sorted by key."""
     found: dict[str, str] = {}
     for pair in text.split("&"):
         if not pair:
@@ -175,7 +175,7 @@ def tagging(text: str) -> dict[str, str]:
 
 
 def claimed_checksums(headers: Mapping[str, str]) -> dict[str, str]:
-    """x-amz-checksum-* headers of a body, checked for form: algorithm -> base64."""
+    """Returns the base64 value of the x-amz-checksum-* header by algorithm, after validating its syntax."""
     found: dict[str, str] = {}
     for header, algorithm in CHECKSUM_HEADERS.items():
         value = headers.get(header)
@@ -199,7 +199,7 @@ def valid_checksum(algorithm: str, value: str) -> bool:
 
 
 def checksum_algorithm(text: str, header: str) -> str:
-    """The name of an algorithm as a client spells it, or "" for none."""
+    """Returns the canonical name of a checksum algorithm, or "" for none."""
     name = text.upper()
     if name and name not in ALGORITHMS:
         raise CodedError(
@@ -211,7 +211,7 @@ def checksum_algorithm(text: str, header: str) -> str:
 
 
 def checksum_kind(headers: Mapping[str, str]) -> str:
-    """x-amz-checksum-type; "": not said."""
+    """Returns x-amz-checksum-type, or "" if it is absent."""
     kind = headers.get("x-amz-checksum-type", "").upper()
     if kind not in ("", COMPOSITE, FULL_OBJECT):
         raise CodedError("InvalidRequest", "Value for x-amz-checksum-type header is invalid.")
@@ -219,7 +219,7 @@ def checksum_kind(headers: Mapping[str, str]) -> str:
 
 
 def upload_checksum(headers: Mapping[str, str]) -> tuple[str, str]:
-    """(algorithm, type) that a multipart upload declares; ("", "") for none."""
+    """Returns the checksum algorithm and type of a multipart upload, or ("", "") for none."""
     algorithm = checksum_algorithm(
         headers.get("x-amz-checksum-algorithm", ""), "x-amz-checksum-algorithm"
     )
@@ -243,7 +243,7 @@ def upload_checksum(headers: Mapping[str, str]) -> tuple[str, str]:
 
 
 def refuse_unsupported(headers: Mapping[str, str]) -> None:
-    """A class of storage that is not there. What is refused by its name alone: node.s3.messages.header_support."""
+    """Rejects any storage class except STANDARD. node.s3.messages.header_support rejects unsupported headers."""
     if headers.get("x-amz-storage-class", "STANDARD") != "STANDARD":
         raise CodedError("InvalidStorageClass", "The storage class you specified is not valid")
 
@@ -253,7 +253,7 @@ def not_implemented(name: str, message: str) -> CodedError:
 
 
 def copy_source(text: str) -> tuple[str, str, str]:
-    """(bucket, key, version id or "") of x-amz-copy-source. '+' is a plus."""
+    """Returns the bucket, key and version id (or "") in x-amz-copy-source. '+' is not decoded."""
     path, question, query = text.partition("?")
     version = ""
     if question:

@@ -1,4 +1,4 @@
-"""Buckets as such, and what lists what is in them."""
+"""Operation table entries that create, delete and list buckets and their contents."""
 
 from __future__ import annotations
 
@@ -25,8 +25,9 @@ BUCKETS: tuple[Operation, ...] = (
         buckets.create,
         body=BodyKind.XML,
         conditions=condition_keys.new_bucket,
-        note="object lock, ownership controls, an ACL and tags need the permission to set them, too; "
-        "again by its owner: in `us-east-1` it answers 200 and resets the ACL, elsewhere 409",
+        note="Object Lock, ownership controls, an ACL and tags each need their own permission. If "
+        "the owner creates the bucket again, `us-east-1` returns 200 and resets the ACL; "
+        "other regions return 409",
     ),
     row("HeadBucket", "HEAD", Level.BUCKET, "s3:ListBucket", buckets.head),
     row("DeleteBucket", "DELETE", Level.BUCKET, "s3:DeleteBucket", buckets.delete),
@@ -51,7 +52,7 @@ BUCKETS: tuple[Operation, ...] = (
         "s3:PutBucketVersioning",
         buckets.put_versioning,
         "versioning",
-        "without MFA delete",
+        "MFA delete is not supported",
     ),
     row(
         "ListObjects",
@@ -97,7 +98,7 @@ BUCKETS: tuple[Operation, ...] = (
         bulk_deletes.delete_many,
         query="delete",
         body=BodyKind.XML,
-        authorizes_itself=True,  # each key
+        authorizes_itself=True,  # authorizes each key
     ),
     row(
         "PostObject",
@@ -106,7 +107,7 @@ BUCKETS: tuple[Operation, ...] = (
         "s3:PutObject",
         forms.post,
         body=BodyKind.PAYLOAD,
-        authorizes_itself=True,  # the form says who asks
-        note="an HTML form; the ETag of a file of 5 MiB or more is that of a multipart upload",
+        authorizes_itself=True,  # the credentials are in the form
+        note="HTML form upload; a file of 5 MiB or more gets a multipart ETag",
     ),
 )

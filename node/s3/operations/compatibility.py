@@ -1,4 +1,4 @@
-"""docs/S3_COMPATIBILITY.md out of the operation table: `make docs` writes it, a test compares it."""
+"""Generates docs/S3_COMPATIBILITY.md from the operation table. `make docs` writes the file and a test compares it."""
 
 from __future__ import annotations
 
@@ -10,57 +10,47 @@ from node.s3.types import Level, Operation
 _HEAD = f"""\
 # S3 compatibility
 
-Every operation with the permission that it needs, what is refused, and what has no effect. Written by `make docs`
-from the table that every request goes through (`node/s3/operations/table.py`).
+This page lists every S3 operation with its required permission, and the operations and headers that Holdfast rejects
+or ignores. `make docs` generates it from the table that routes every request (`node/s3/operations/table.py`).
 
-Names are those of the AWS API; the permission is the action that a policy has to allow. Where a version is
-addressed (`?versionId=`), the action is the one for versions. Root is above all policies. A change of a bucket's
-policy, ACL, CORS or ownership controls is in force on every living node when it is acknowledged; on one that could
-not hear of it, within {limits.BUCKET_CACHE_S:g} s.
+Operation names are those of the AWS API. The permission is the action that a policy must allow. A request for a
+specific version (`?versionId=`) needs the version action instead, such as `s3:GetObjectVersion`. Root bypasses all
+policies. A change to a bucket's policy, ACL, CORS rules or ownership controls applies on every online node by the time
+it is acknowledged, and on an unreachable node within {limits.BUCKET_CACHE_S:g} s.
 """
 _CONTROL = """\
 ## S3 Control
 
-Another API, at the same endpoint, as far as Terraform needs it: the tags of buckets. Give its AWS provider, from
-6.23 on, the endpoint as `s3control`, too. Clients of this API put the account's id in front of the host's name, so
-`ACCOUNT.<host>` must resolve and be in the certificate.
+The same endpoint serves the part of the S3 Control API that Terraform needs: bucket tags. With version 6.23 or later
+of the Terraform AWS provider, also set the endpoint as `s3control`. Clients of this API prefix the host name with the
+account id, so `ACCOUNT.<host>` must resolve and be covered by the TLS certificate.
 """
 _REFUSED = """\
-## Answered by 501
+## Unsupported operations
 
-These are refused by their names (`NotImplemented`); none of them falls through to another operation.
+These operations return 501 `NotImplemented`. None of them falls through to another operation.
 """
 _HEADERS = """\
 ## Headers
 
-All headers of S3's API have their effect, but for these (`node/s3/messages/header_support.py`). The first are answered
-with 501 and their name, unless they have the value that asks for nothing. So are headers that a newer client may
-send, where their names begin like those of checksums, conditions, encryption, grants or object lock.
+Holdfast supports all S3 request headers except those below (`node/s3/messages/header_support.py`). A header in the
+first table returns 501 with its name, unless it has the accepted value. So does any unknown header with the prefix of
+a checksum, condition, copy source, encryption, grant or Object Lock header.
 
-| refused | accepted value |
+| rejected header | accepted value |
 | --- | --- |
 """
-_HARMLESS = """
-| without effect | because |
+_IGNORED = """
+| ignored header | reason |
 | --- | --- |
 """
-_MEASURED = """\
-## Measured by a public suite
+_TESTS = """\
+## Conformance tests
 
-The best known public suite for S3 servers, in its revision of May 2026, was run against commit 76d3550. 634 of its
-cases are fair to a server that is not AWS.
-
-| setting | pass | of |
-| --- | --- | --- |
-| defaults: new buckets have ACLs off, as at AWS | 512 | 634 |
-| new buckets have ACLs on | 571 | 634 |
-
-Of the 62 others, 55 contradict what AWS documents or does.
-
-The cases in `tests/conformance/` are the project's own, and part of `make test`. They were written with the text of
-ceph/s3-tests at hand, and say nothing of how many of its cases pass.
+`make test` runs the project's own conformance tests in `tests/conformance/`. They were written with reference to
+ceph/s3-tests, but do not show how many tests of that suite pass.
 """
-_PLACES = {
+_PATHS = {
     Level.SERVICE: "/",
     Level.BUCKET: "/bucket",
     Level.OBJECT: "/bucket/key",
@@ -69,7 +59,6 @@ _PLACES = {
 
 
 def document() -> str:
-    """The whole file."""
     parts = [_HEAD]
     for level, title in (
         (Level.SERVICE, "Service"),
@@ -82,7 +71,7 @@ def document() -> str:
     names = sorted(row.name for row in UNSUPPORTED)
     parts.append(_REFUSED + "\n" + "\n".join(f"- `{name}`" for name in names) + "\n")
     parts.append(_headers())
-    parts.append(_MEASURED)
+    parts.append(_TESTS)
     return "\n".join(parts)
 
 
@@ -91,17 +80,17 @@ def _headers() -> str:
         f"| `{name}` | {f'`{nothing}`' if nothing else ''} |\n"
         for name, nothing in header_support.REFUSED.items()
     ]
-    harmless = [f"| `{name}` | {reason} |\n" for name, reason in header_support.IGNORED.items()]
-    harmless += [
+    ignored = [f"| `{name}` | {reason} |\n" for name, reason in header_support.IGNORED.items()]
+    ignored += [
         f"| `{name}` of `{operation}` | {reason} |\n"
         for operation, names in header_support.IGNORED_IN.items()
         for name, reason in names.items()
     ]
-    return _HEADERS + "".join(refused) + _HARMLESS + "".join(harmless)
+    return _HEADERS + "".join(refused) + _IGNORED + "".join(ignored)
 
 
 def _table(rows: list[Operation]) -> str:
-    lines = ["| operation | request | permission | remarks |", "| --- | --- | --- | --- |"]
+    lines = ["| operation | request | permission | notes |", "| --- | --- | --- | --- |"]
     for row in rows:
         action = f"`{row.action}`" if row.action else ""
         lines.append(f"| `{row.name}` | `{_request(row)}` | {action} | {row.note} |")
@@ -111,7 +100,7 @@ def _table(rows: list[Operation]) -> str:
 def _request(row: Operation) -> str:
     query = "&".join(row.query)
     headers = "".join(f" {name}:" for name in row.headers)
-    return f"{row.method} {_PLACES[row.level]}{'?' if query else ''}{query}{headers}"
+    return f"{row.method} {_PATHS[row.level]}{'?' if query else ''}{query}{headers}"
 
 
 if __name__ == "__main__":

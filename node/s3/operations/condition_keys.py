@@ -1,4 +1,4 @@
-"""What policies may ask of a request's document, where that says what is to be done."""
+"""Extracts IAM condition keys from the XML body of a request."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def legal_hold(request: Request) -> Mapping[str, Any]:
 
 
 def new_bucket(request: Request) -> Mapping[str, Any]:
-    """Where it is to be, and its tags."""
+    """Returns the condition keys for a new bucket's location and tags."""
     if not request.document.strip():
         return {}
     place = documents.location_constraint(request.document)

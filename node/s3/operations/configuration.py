@@ -1,4 +1,4 @@
-"""What can be set of a bucket."""
+"""Operation table entries for bucket configuration subresources."""
 
 from __future__ import annotations
 
@@ -32,7 +32,8 @@ CONFIGURATION: tuple[Operation, ...] = (
         "s3:%sBucketOwnershipControls",
         configuration.OWNERSHIP,
         "ownershipControls",
-        note="`BucketOwnerEnforced` unless another one is set; until then, writes may ask for the ACL `private`",
+        note="the default is `BucketOwnerEnforced`; until a value is set, writes may also specify "
+        "the ACL `private`",
     ),
     setting("GetBucketAcl", "GET", "s3:GetBucketAcl", acl.get_bucket, "acl"),
     setting("PutBucketAcl", "PUT", "s3:PutBucketAcl", acl.put_bucket, "acl", ACL_NOTE),
@@ -50,8 +51,9 @@ CONFIGURATION: tuple[Operation, ...] = (
         "s3:PutBucketRequestPayment",
         configuration.put_request_payment,
         "requestPayment",
-        "by the owner's account; with `Requester`, others must send `x-amz-request-payer`. Nobody is billed: "
-        "usage by requester is in the access logs",
+        "owner's account only. With `Requester`, other accounts must send "
+        "`x-amz-request-payer`. There is no billing; the access logs record each requester's "
+        "usage",
     ),
     setting("GetBucketLogging", "GET", "s3:GetBucketLogging", configuration.LOGGING.get, "logging"),
     setting(
@@ -60,7 +62,7 @@ CONFIGURATION: tuple[Operation, ...] = (
         "s3:PutBucketLogging",
         configuration.put_logging,
         "logging",
-        "into a bucket of the same owner where the caller may write; grants answer 501",
+        "the target bucket must have the same owner and be writable by the caller; `TargetGrants` returns 501",
     ),
     *document(
         "BucketAccelerateConfiguration",
@@ -68,7 +70,7 @@ CONFIGURATION: tuple[Operation, ...] = (
         configuration.ACCELERATE,
         "accelerate",
         deletes=False,
-        note="off; `Enabled` answers 501",
+        note="always suspended; `Enabled` returns 501",
     ),
     setting(
         "GetBucketNotificationConfiguration",
@@ -83,7 +85,7 @@ CONFIGURATION: tuple[Operation, ...] = (
         "s3:PutBucketNotification",
         configuration.put_notification,
         "notification",
-        "queues are the server's webhooks; events of created and removed objects",
+        "destinations are the configured webhooks; events report created and removed objects",
     ),
     setting(
         "GetBucketWebsite",
@@ -98,7 +100,7 @@ CONFIGURATION: tuple[Operation, ...] = (
         "s3:PutBucketWebsite",
         website.put,
         "website",
-        "where the server has a website domain; pages are at `BUCKET.<website domain>`",
+        "requires `HOLDFAST_WEBSITE_DOMAIN`; pages are served at `BUCKET.<website domain>`",
     ),
     setting(
         "DeleteBucketWebsite",
@@ -123,9 +125,9 @@ CONFIGURATION: tuple[Operation, ...] = (
         "s3:PutReplicationConfiguration",
         replication.put,
         "replication",
-        "destinations are `arn:aws:s3:TARGET::BUCKET`, where the server has the target; passing the role needs "
-        "`iam:PassRole`; "
-        "`ReplicaModifications`, `ReplicationTime` and `Metrics` answer 501",
+        "destinations are `arn:aws:s3:TARGET::BUCKET` with a configured remote target; "
+        "requires `iam:PassRole`; `ReplicaModifications`, `ReplicationTime` and `Metrics` "
+        "return 501",
     ),
     setting(
         "DeleteBucketReplication",
@@ -147,7 +149,7 @@ CONFIGURATION: tuple[Operation, ...] = (
         "s3:PutLifecycleConfiguration",
         configuration.put_lifecycle,
         "lifecycle",
-        "transitions to the classes of `HOLDFAST_STORAGE_CLASSES`",
+        "transitions use the storage classes in `HOLDFAST_STORAGE_CLASSES`",
     ),
     setting(
         "DeleteBucketLifecycle",
@@ -170,7 +172,8 @@ CONFIGURATION: tuple[Operation, ...] = (
         "s3:PutInventoryConfiguration",
         inventory.put,
         "inventory",
-        "as CSV, into a bucket of the same owner where the caller may write; `ORC` and `Parquet` answer 501",
+        "CSV only (`ORC` and `Parquet` return 501); the destination bucket must have the "
+        "same owner and be writable by the caller",
         optional="id",
     ),
     setting(

@@ -1,4 +1,4 @@
-"""Objects, their versions and their parts."""
+"""Operation table entries for objects, versions and multipart uploads."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ OBJECTS: tuple[Operation, ...] = (
         "s3:PutObject",
         objects.put,
         body=BodyKind.PAYLOAD,
-        note="up to 5 TiB; in parts, objects have up to 48.8 TiB",
+        note="up to 5 TiB; multipart uploads up to 48.8 TiB",
     ),
     row(
         "CopyObject",
@@ -123,7 +123,7 @@ OBJECTS: tuple[Operation, ...] = (
         optional="versionId",
         body=BodyKind.XML,
         policy=DEFAULT_POLICY,
-        note="of objects that lifecycle rules have moved to another endpoint",
+        note="for objects that a lifecycle rule has transitioned to cold storage",
     ),
     row(
         "GetObjectAcl",

@@ -1,4 +1,4 @@
-"""How rows of the operation table are written."""
+"""Helpers that build entries of the operation table."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from node.s3.handlers.configuration import Configuration
 from node.s3.types import BodyKind, Handler, Level, Operation, Request
 
 DEFAULT_POLICY = "DEFAULT"
-ACL_NOTE = "where the ownership controls allow lists; each user is a grantee of its own"
+ACL_NOTE = "only if Object Ownership enables ACLs; each user is a separate grantee"
 
 
 def row(
@@ -60,7 +60,7 @@ def setting(
     *,
     optional: str = "",
 ) -> Operation:
-    """A row of a bucket's configuration."""
+    """Returns the entry for an operation on a bucket subresource."""
     return row(
         name,
         method,
@@ -78,7 +78,7 @@ def setting(
 def document(
     name: str, action: str, kept: Configuration, query: str, *, deletes: bool = True, note: str = ""
 ) -> tuple[Operation, ...]:
-    """The rows of a document that is kept: get, put and, with the permission to put, delete."""
+    """Returns the Get, Put and Delete entries of a configuration document. Delete requires the Put permission."""
     rows = (
         setting(f"Get{name}", "GET", action % "Get", kept.get, query),
         setting(f"Put{name}", "PUT", action % "Put", kept.put, query, note),

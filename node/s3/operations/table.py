@@ -1,7 +1,7 @@
-"""The operation table: one row for each thing a client may ask, and nothing is decided elsewhere.
+"""The S3 operation table, which determines the routing, permission and handler of every request.
 
-Start-up compares its policy names with node.guard.policy.S3_OPERATIONS; a contract test compares it
-with botocore's model.
+At startup, its policy names are compared with node.guard.policy.S3_OPERATIONS. A contract test compares it with
+botocore's model.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ IMPLEMENTED: tuple[Operation, ...] = (
             "",
             preflight,
             policy=DEFAULT_POLICY,
-            note="the preflight of CORS, without credentials",
+            note="CORS preflight; needs no credentials",
         )
         for level in (Level.BUCKET, Level.OBJECT)
     ),
@@ -66,7 +66,7 @@ UNSUPPORTED: tuple[Operation, ...] = (
 
 OPERATIONS: tuple[Operation, ...] = (*IMPLEMENTED, *UNSUPPORTED)
 
-# What browsers ask of a bucket's web site: no operations of the API, but served within the same bounds.
+# Static website requests. They are not S3 operations, but have the same limits and timeouts.
 PAGES: tuple[Operation, ...] = (
     row(
         "GetPage",
@@ -76,7 +76,7 @@ PAGES: tuple[Operation, ...] = (
         website.page,
         body=BodyKind.STREAM,
         policy="GetObject",
-        authorizes_itself=True,  # the path is not yet the key
+        authorizes_itself=True,  # the handler determines the key
     ),
     row(
         "HeadPage",
@@ -90,7 +90,7 @@ PAGES: tuple[Operation, ...] = (
     row("PreflightPage", "OPTIONS", Level.PAGE, "", preflight, policy=DEFAULT_POLICY),
 )
 
-# Another API of S3, that of accounts: Terraform asks it for the tags of buckets.
+# S3 Control, the account-level API, which Terraform uses for bucket tags.
 CONTROL: tuple[Operation, ...] = tuple(
     row(name, method, Level.CONTROL, action, handler, body=body, policy=DEFAULT_POLICY)
     for name, method, action, handler, body in (
@@ -108,5 +108,5 @@ CONTROL: tuple[Operation, ...] = tuple(
 
 
 def policy_names() -> frozenset[str]:
-    """The rows that node.guard.policy.S3_OPERATIONS must have, no more and no fewer."""
+    """Returns exactly the names that node.guard.policy.S3_OPERATIONS must contain."""
     return frozenset(row.policy for row in OPERATIONS)

@@ -1,6 +1,6 @@
-"""Operations that S3 has and this server does not (yet): each answers 501 NotImplemented by its name.
+"""The S3 operations that Holdfast does not implement. Each returns 501 NotImplemented with its name.
 
-A row each, so that a request for one of them never falls through to a plain GET, PUT or DELETE.
+They are listed so that a request for one never falls through to a plain GET, PUT or DELETE.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ FOREIGN_SUBRESOURCES = frozenset(
     }
 )
 
-# Query keys that belong to the rows above without telling them apart.
+# Query parameters of these operations that do not affect routing.
 OPTIONAL_KEYS = frozenset(
     {
         "id",

@@ -1,1 +1,1 @@
-"""What handlers of several operations share."""
+"""Steps that several handlers share: authorization, record access, event notifications and incoming replicas."""

@@ -1,4 +1,4 @@
-"""Events of a request: they are durable before its answer goes out."""
+"""Queues the event notifications of a request. They are durable before the response is sent."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from node.s3.types import Request
 
 
 async def announce(request: Request, event: str, record: Record, key: str = "") -> None:
-    """`event`: as in ObjectCreated:Put. What it raises is the answer: the client has to try again."""
+    """Queues an event such as ObjectCreated:Put. A failure fails the request, so that the client retries."""
     await request.store.announce(
         request.bucket, key or request.key, event, record, _origin(request), known=request.known
     )
@@ -30,13 +30,13 @@ def _origin(request: Request) -> RequestOrigin:
 async def announce_all(
     request: Request, removed: Mapping[int, tuple[str, str, Record]]
 ) -> dict[int, HoldfastError]:
-    """Of many removals (key, event, record) by number; -> those that could not be kept, and why."""
+    """Queues numbered (key, event, record) removals. Returns the error of each that could not be queued."""
     return await request.store.announce_all(request.bucket, removed, _origin(request))
 
 
 async def announce_removal(
     request: Request, gone: Record | None, version: str, key: str = ""
 ) -> None:
-    """`gone`: as ObjectStore.delete gave it."""
-    if gone is not None:  # else nothing was there
+    """Queues the event for `gone`, the result of ObjectStore.delete."""
+    if gone is not None:  # None if nothing was deleted
         await announce(request, removal_event(gone, version), gone, key)

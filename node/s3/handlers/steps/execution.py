@@ -1,4 +1,4 @@
-"""What stands around every handler, whichever door a request came through: may the caller, and what may he learn."""
+"""Authorizes and runs an operation's handler, for both HTTP and in-process requests."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ T = TypeVar("T")
 
 
 async def authorize(request: Request, operation: Operation) -> None:
-    """Whether the caller, who is known by now, may do what the operation's row says. AuthError("AccessDenied")."""
+    """Raises AuthError unless the authenticated caller has the operation's permission."""
     assert request.caller is not None, "authentication comes first"
-    if request.caller.is_root:  # nothing is evaluated
+    if request.caller.is_root:  # root bypasses policies
         return
     request.context = condition_context(request)
     if operation.conditions is not None:
@@ -30,11 +30,11 @@ async def authorize(request: Request, operation: Operation) -> None:
 
 
 async def perform(request: Request, handler: Callable[[Request], Awaitable[T]]) -> T:
-    """`handler`, which the caller may do. That a key or a version is missing, only who could list it learns."""
+    """Runs an authorized handler. Only a caller who may list the key learns that it or its version is missing."""
     assert request.operation is not None
     try:
         return await handler(request)
     except (NoSuchKey, NoSuchVersion):
-        if "x-amz-copy-source" not in request.operation.headers:  # copies look after their sources
+        if "x-amz-copy-source" not in request.operation.headers:  # copies check their source
             await reveal_missing(request)
         raise

@@ -1,4 +1,4 @@
-"""The record of the object that a request names: read, or written anew over the same data."""
+"""Reads or updates the record of the object that a request addresses."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from node.s3.types import Request
 
 
 async def reveal_missing(request: Request, bucket: str = "", key: str = "") -> None:
-    """Only who could list a key learns that it is not there; others get AccessDenied. "": what was asked for."""
+    """Raises AuthError unless the caller may list the missing key, which defaults to the request's."""
     request.context = {**request.context, "s3:prefix": key or request.key}
     await request.allow("s3:ListBucket", bucket or request.bucket)
 
 
 async def head_record(request: Request) -> Record:
-    """The record of the version that the request names."""
+    """Returns the record of the requested version."""
     version = requested_version(request.query.get("versionId"))
     return await request.store.head(
         request.bucket, request.key, version=version, deadline=request.deadline
@@ -24,7 +24,7 @@ async def head_record(request: Request) -> Record:
 
 
 async def revise_record(request: Request, change: Callable[[Record], Record]) -> Record:
-    """The same version, described anew (ObjectStore.revise)."""
+    """Updates the metadata of the requested version without rewriting its data."""
     version = requested_version(request.query.get("versionId"))
     return await request.store.revise(
         request.bucket, request.key, change, version=version, deadline=request.deadline

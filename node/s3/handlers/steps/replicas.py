@@ -1,4 +1,4 @@
-"""Versions that another cluster brings: they keep their id and their time, and go no further."""
+"""Accepts versions replicated from another cluster. They keep their id and timestamp and are not forwarded."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from node.s3.types import Request
 
 
 async def of_replica(request: Request, action: str) -> dict[str, str]:
-    """Annotations of the version that a request brings; none where it is a client's own."""
+    """Authorizes an incoming replica and returns its system metadata, which is empty for an ordinary write."""
     text = request.headers.get(REPLICA_HEADER)
     if text is None:
         return {}

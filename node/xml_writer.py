@@ -1,0 +1,87 @@
+"""Builds XML documents. Every string is escaped, and only an `Xml` value is inserted as markup.
+
+Element names, attribute names and row templates are not escaped, so they must not come from unvalidated input.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import LiteralString, TypeAlias
+
+import msgspec
+
+DECLARATION = '<?xml version="1.0" encoding="UTF-8"?>\n'
+_SPECIAL = re.compile("[&<>\"'\x00-\x1f\x7f\ufffe\uffff]")
+_NAMED = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "'": "&#39;"}
+_ILLEGAL = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
+
+
+class Xml(msgspec.Struct, frozen=True, gc=False):
+    """Serialized markup. Construct it directly only from stored output of this module."""
+
+    markup: str
+
+    def encode(self, prolog: str = DECLARATION) -> bytes:
+        return (prolog + self.markup).encode("utf-8", "replace")
+
+
+Content: TypeAlias = Xml | list[Xml] | str | int | None
+EMPTY = Xml("")
+
+
+def escape(text: str) -> str:
+    """Escapes text. As in S3, control characters become character references."""
+    if _SPECIAL.search(text) is None:
+        return text
+    return _SPECIAL.sub(lambda found: _NAMED.get(found[0]) or f"&#x{ord(found[0]):X};", text)
+
+
+def legal(text: str) -> str:
+    """Replaces the characters that XML 1.0 forbids, even as references, with U+FFFD."""
+    return _ILLEGAL.sub("\ufffd", text)
+
+
+def _serialize(content: Content) -> str:
+    if isinstance(content, str):
+        return escape(content)
+    if isinstance(content, Xml):
+        return content.markup
+    if isinstance(content, list):
+        return "".join([item.markup for item in content])
+    if isinstance(content, bool):
+        return "true" if content else "false"
+    return "" if content is None else f"{content:d}"
+
+
+def join(*content: Content) -> Xml:
+    return Xml("".join(map(_serialize, content)))
+
+
+def element(name: str, *content: Content, attributes: Mapping[str, str] | None = None) -> Xml:
+    start = name
+    for attribute, value in attributes.items() if attributes else ():
+        start += f' {attribute}="{escape(value)}"'
+    return Xml(f"<{start}>{''.join(map(_serialize, content))}</{name}>")
+
+
+def fields(**values: Content) -> Xml:
+    """Returns one element for each argument that is not None, in argument order."""
+    parts = [f"<{k}>{_serialize(v)}</{k}>" for k, v in values.items() if v is not None]
+    return Xml("".join(parts))
+
+
+def rows(template: LiteralString, *columns: Sequence[str] | Sequence[Xml]) -> list[Xml]:
+    """Fills each %s of `template` from one column, once per row. For listings, where `fields` is too slow."""
+    return [Xml(template % row) for row in zip(*map(_column, columns), strict=True)]
+
+
+def _column(values: Sequence[str] | Sequence[Xml]) -> Sequence[object]:
+    try:
+        text = "".join(values)  # type: ignore[arg-type]
+    except TypeError:
+        return [value.markup if isinstance(value, Xml) else escape(value) for value in values]
+    # One scan of the whole column is much cheaper than one for each value.
+    if text.isprintable() and not any(special in text for special in _NAMED):
+        return values
+    return [_serialize(value) for value in values]
