@@ -141,9 +141,9 @@ def test_what_is_remembered_of_openings_is_bounded() -> None:
 def test_the_roster_refuses_the_past() -> None:
     roster = auth.IncarnationTable()
     assert roster.current("a") == 0
-    assert roster.record("a", 5) and roster.record("a", 5) and roster.record("a", 7)
-    assert not roster.record("a", 6)
-    assert roster.current("a") == 7 and roster.record("b", 1)
+    assert roster.observe("a", 5) and roster.observe("a", 5) and roster.observe("a", 7)
+    assert not roster.observe("a", 6)
+    assert roster.current("a") == 7 and roster.observe("b", 1)
 
 
 # ---- errors over the wire -------------------------------------------------------------------------------------
