@@ -29,7 +29,7 @@ from typing import Protocol, TypeVar
 
 from node.errors import DeadlineExceeded, DriveFailed, HoldfastError, TargetDown, TargetFailed
 from node.guard.breaker import CLOSED, BreakerState
-from node.guard.calls import PENDING, Send
+from node.guard.calls import PENDING, Outcome, Send
 from node.guard.guard import Guard
 from node.guard.policy import DRIVE_OPERATIONS
 from node.guard.targets import Target
@@ -203,7 +203,7 @@ class DriveGate:
         self._task = asyncio.get_running_loop().create_task(self._watch(), name="drive checks")
 
     def stop(self) -> None:
-        """Tells the drive processes to exit, without waiting for them."""
+        """Stops the drive processes without waiting for them."""
         if self._task is not None:
             self._task.cancel()
             self._task = None
@@ -246,9 +246,9 @@ class DriveGate:
         """Returns a bitmask of the online drives, by index."""
         return sum([1 << d.index for d in self._drives if d.state is DriveState.ONLINE])
 
-    def filling(self) -> int:
+    def rebuilding(self) -> int:
         """Returns a bitmask of the drives that are being rebuilt, by index."""
-        return sum([1 << d.index for d in self._drives if d.usage and d.usage.filling])
+        return sum([1 << d.index for d in self._drives if d.usage and d.usage.rebuilding])
 
     def state(self, drive_id: bytes) -> DriveState:
         """Returns the drive's state, or OFFLINE if it is not a local drive."""
@@ -653,7 +653,7 @@ def _answered(reply: drive_ops.Reply) -> asyncio.Future[bytes]:
     return future
 
 
-def _encoded(answer: bytes | HoldfastError | object) -> bytes:
+def _encoded(answer: Outcome) -> bytes:
     """Returns the drive's reply, or an encoded Failed that explains its absence."""
     if isinstance(answer, bytes):
         return answer

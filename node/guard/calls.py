@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Generic, Protocol, TypeVar
 
 import msgspec
 
@@ -20,7 +20,7 @@ from node.guard.timer_wheel import Cancel, TimerWheel
 from node.runtime.ports import Clock
 
 T = TypeVar("T")
-Answered = Callable[[Any], None]  # receives the response or a HoldfastError
+Answered = Callable[[bytes | HoldfastError], None]
 Send = Callable[[Answered], None]
 
 
@@ -43,7 +43,7 @@ class Guard(Protocol):
     ) -> str: ...
 
 
-class Call:
+class Call(Generic[T]):
     """One call in flight, created by Guard.start."""
 
     __slots__ = (
@@ -68,7 +68,7 @@ class Call:
     began: float
     bound_s: float
     blames: bool  # whether a timeout counts against the target
-    future: asyncio.Future[Any]
+    future: asyncio.Future[T]
     cancel_bound: Cancel | None
 
     def expire(self) -> None:
@@ -82,7 +82,7 @@ class Call:
         if not self.future.done():
             self.future.set_exception(error)
 
-    def finished(self, future: asyncio.Future[Any]) -> None:
+    def finished(self, future: asyncio.Future[T]) -> None:
         if self.cancel_bound is not None:
             self.cancel_bound()
         self.row.running -= 1
@@ -114,6 +114,7 @@ class _Pending:
 
 
 PENDING = _Pending()
+Outcome = bytes | HoldfastError | _Pending
 
 
 class CallGroup(msgspec.Struct, Generic[T], eq=False):
@@ -126,21 +127,21 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
     path: str
     name: str
     row: InFlightCount
-    made: Callable[[tuple[Any, ...]], T]
-    stand_in: Callable[[Any], Any] | None
+    made: Callable[[tuple[bytes, ...]], T]
+    stand_in: Callable[[Outcome], bytes] | None
     began: float
     bound_s: float
     blames: bool  # whether a timeout counts against the target
     late_s: float
     future: asyncio.Future[T]
-    answers: list[Any]
+    answers: list[Outcome]
     sent: dict[int, tuple[Target, int, Answered]] = {}  # in flight, with breaker tickets
     took_s: list[float] = []  # latencies not yet reported to the observer
     good: int = 0
     cancel_bound: Cancel | None = None  # None while the group is being sent
     cancel_late: Cancel | None = None
 
-    def answered(self, index: int, answer: Any) -> None:
+    def answered(self, index: int, answer: bytes | HoldfastError) -> None:
         if index not in self.sent:
             return  # already timed out, or the target was declared offline
         target, ticket, answered = self.sent.pop(index)
@@ -184,6 +185,6 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
         if self.good < len(answers) and self.stand_in is not None:
             answers = tuple(map(self.stand_in, answers))
         try:
-            self.future.set_result(self.made(answers))
+            self.future.set_result(self.made(answers))  # type: ignore[arg-type]  # all are bytes now
         except Exception as error:  # belongs to the caller, not to the last target that responded
             self.future.set_exception(error)

@@ -19,7 +19,7 @@ import math
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from node.errors import (
     ClientError,
@@ -32,7 +32,7 @@ from node.errors import (
     Unavailable,
 )
 from node.guard.breaker import CLOSED, PASS, REFUSED, Breaker, BreakerRules, BreakerState
-from node.guard.calls import PENDING, Call, CallGroup, Send
+from node.guard.calls import PENDING, Call, CallGroup, Outcome, Send
 from node.guard.observer import NullObserver, Observer
 from node.guard.policy import CallPolicy as CallPolicy
 from node.guard.policy import Policy
@@ -174,7 +174,7 @@ class Guard:
         except HoldfastError as error:
             future = loop.create_future()
             future.set_exception(error)
-        call = Call()
+        call: Call[T] = Call()
         call.guard = self
         call.path = path
         call.name = name
@@ -203,9 +203,9 @@ class Guard:
         name: str,
         policy: CallPolicy,
         sends: Sequence[tuple[Target, Send] | HoldfastError],
-        made: Callable[[tuple[Any, ...]], T],
+        made: Callable[[tuple[bytes, ...]], T],
         *,
-        stand_in: Callable[[Any], Any] | None = None,
+        stand_in: Callable[[Outcome], bytes] | None = None,
         late_s: float,
         deadline: float,
     ) -> asyncio.Future[T]:
@@ -219,7 +219,7 @@ class Guard:
         row = self.calls[path, name]
         blames = bound >= BLAME_SHARE * policy.attempt_s
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        answers: list[Any] = [PENDING] * len(sends)
+        answers: list[Outcome] = [PENDING] * len(sends)
         group = CallGroup(
             self, path, name, row, made, stand_in, now, bound, blames, late_s, future, answers
         )
@@ -263,7 +263,7 @@ class Guard:
 
     # ---- a request -----------------------------------------------------------------------------------
     async def within(
-        self, path: str, name: str, work: Coroutine[Any, Any, T], *, deadline: float
+        self, path: str, name: str, work: Coroutine[object, None, T], *, deadline: float
     ) -> T:
         """Runs a client request once, with a deadline."""
         if not self._enabled:

@@ -170,7 +170,7 @@ class Inbound:
         proof.ParseFromString(await _expect(stream))
         try:
             key = auth.check_caller(self.me.keys, hello, challenge, proof.proof)
-            if not self.roster.heard(hello.node, hello.incarnation):
+            if not self.roster.observe(hello.node, hello.incarnation):
                 raise self._stale(hello.node)
         except PeerRefused as error:
             name, detail = encode_error(error)

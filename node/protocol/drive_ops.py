@@ -535,7 +535,7 @@ class Usage(msgspec.Struct, array_like=True, frozen=True, tag=109):
     undecided: int
     repair_queue: int
     sync_seconds: float
-    filling: bool = False  # a replacement drive that is still being rebuilt
+    rebuilding: bool = False  # a replacement drive that is still being rebuilt
     scrub: ScrubState = ScrubState()
     reserve_bytes: int = 0  # new data is refused when it would leave less than this free
     full: bool = False  # data was refused recently

@@ -16,11 +16,19 @@ Each transition is a pure function. The drive applies it in an atomic, synced ca
 from __future__ import annotations
 
 import enum
-from typing import Any
 
 import msgspec
 
 from node.protocol import epoch as ep
+
+
+class EntryRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The stored form of one version, which is the payload of a register entry."""
+
+    epoch: bytes
+    base: bytes
+    record: bytes
+    shard: bytes  # see node.storage_engine.catalog.rows.shard_field
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):
@@ -28,7 +36,7 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
 
     epoch: bytes
     decided: bool
-    payload: Any
+    payload: EntryRow
 
 
 class Register(msgspec.Struct, frozen=True, gc=False):

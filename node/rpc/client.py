@@ -173,14 +173,14 @@ class Peers:
             deadline=deadline,
         )
 
-    def tell(self, peer: str, method: Method, payload: bytes) -> None:
+    def notify(self, peer: str, method: Method, payload: bytes) -> None:
         """Sends a one-way message, even if the breaker is open, since no caller waits. It may arrive twice."""
         route = self._routes.get((peer, method))
         if route is None:
             return
         link, _ = route
         expires_at = self._clock.monotonic() + _POLICIES[method].attempt_s
-        link.tell(method, payload, expires_at, self._request_id())
+        link.notify(method, payload, expires_at, self._request_id())
 
     async def open_upload(self, peer: str, header: bytes, *, deadline: float) -> Upload:
         """Opens a byte stream to a peer, which ends with the peer's reply."""

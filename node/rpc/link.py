@@ -148,7 +148,7 @@ class Link:
             self._open_gate()
         return future
 
-    def tell(self, method: Method, payload: bytes, expires_at: float, request_id: str) -> None:
+    def notify(self, method: Method, payload: bytes, expires_at: float, request_id: str) -> None:
         """Queues a one-way message. It may arrive twice, or never if the peer stays offline.
 
         It is sent with the next call, or alone after NOTIFY_DELAY_S.
@@ -348,7 +348,7 @@ class Link:
                 WRONG_TARGET,
                 f"{self.peer} identifies itself as {challenge.node}: check HOLDFAST_VOLUMES",
             )
-        if not self._roster.heard(self.peer, challenge.incarnation):
+        if not self._roster.observe(self.peer, challenge.incarnation):
             raise PeerRefused(STALE_INCARNATION, f"{self.peer} responded with a stale incarnation")
         await stream.send(pb.Proof(proof=proof).SerializeToString())
         verdict = pb.Verdict()

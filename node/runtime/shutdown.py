@@ -23,7 +23,7 @@ class ShutdownRequest:
     """A request to stop or restart this process. `late` is called if stopping takes longer than STOP_S."""
 
     def __init__(self) -> None:
-        self.anew = False
+        self.restart = False
         self.late: Callable[[], None] = lambda: None
         self._asked = asyncio.Event()
 
@@ -31,12 +31,12 @@ class ShutdownRequest:
     def asked(self) -> bool:
         return self._asked.is_set()
 
-    def ask(self, *, anew: bool = False) -> None:
+    def ask(self, *, restart: bool = False) -> None:
         """Requests a shutdown. May be repeated; a request to stop overrides a request to restart."""
         if self.asked:
-            self.anew = self.anew and anew
+            self.restart = self.restart and restart
             return
-        self.anew = anew
+        self.restart = restart
         self._asked.set()
         asyncio.get_running_loop().call_later(STOP_S, self.late)
 
@@ -61,11 +61,11 @@ def _has_children() -> bool:
     return True
 
 
-def exit_process(status: int, *, anew: bool) -> NoReturn:
+def exit_process(status: int, *, restart: bool) -> NoReturn:
     """Exits or re-executes immediately, without joining threads, which may be stuck on a hung mount."""
     sys.stdout.flush()
     sys.stderr.flush()
-    if anew:
+    if restart:
         try:
             os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
         except OSError as error:

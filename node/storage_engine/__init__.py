@@ -12,6 +12,6 @@ together form one atomic batch, and a write is acknowledged only after the sync 
 - ack_record, recheck: detection of lost writes after a failed sync
 - message_reader, worker_handoff, faults: socket framing and errors
 
-A PUT of a small object goes through Server.take, Store.small, KeyOps.commit and Store.end_batch. A large one first
-writes its shard file through Store.large and ShardFiles. node.runtime.drive_process is the entry point.
+A PUT goes through Server.take, Store.run_catalog_op, KeyOps.commit and Store.end_batch. A large object's shard file
+is written first, through Store.start_file_op and ShardFiles. node.runtime.drive_process is the entry point.
 """

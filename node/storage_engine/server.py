@@ -84,7 +84,7 @@ class Server:
                 drive_id, store = frame[:DRIVE_ID_BYTES].tobytes(), self.store
                 answer = None
                 if store is not None and drive_id == store.drive_id and self.condemned is None:
-                    answer = store.small(op)
+                    answer = store.run_catalog_op(op)
                 if answer is not None:
                     reply, waits = answer
                 elif (other := self._other(call, drive_id, op)) is not None:
@@ -125,7 +125,7 @@ class Server:
             raise DriveError(
                 DriveFault.WRONG_DRIVE, f"this is {store.drive_id.hex()}, not {drive_id.hex()}"
             )
-        store.large(call, op)
+        store.start_file_op(call, op)
         return None
 
     def _send(self, answers: Sequence[Encoded]) -> None:
@@ -182,7 +182,7 @@ class Server:
         except DriveError as error:
             self._closed = error
 
-    def _without_store(self, drive_id: bytes, op: object) -> drive_ops.Reply:
+    def _without_store(self, drive_id: bytes, op: drive_ops.DriveOp) -> drive_ops.Reply:
         match op:
             case drive_ops.FormatRead():
                 return drive_ops.Blob(layout.read_format(self._options.path))

@@ -142,7 +142,7 @@ class Store:
             ack_record.pass_rollback_check()
         self._watermarks = WatermarkStore(self.catalog, drive_id, ack_record, found)
         self._rollback_checked = False
-        self._small = self._catalog_handlers()
+        self._handlers = self._catalog_handlers()
         self._identity = layout.IdentityCopy(options.path)
         self._unlinks = DeferredUnlinks(self._owned, options.unlink_after_s)
         self._sweeping = False
@@ -181,18 +181,18 @@ class Store:
         }
 
     # ---- the serving thread ------------------------------------------------------------------------
-    def small(self, op: object) -> tuple[drive_ops.Reply, bool] | None:
+    def run_catalog_op(self, op: drive_ops.DriveOp) -> tuple[drive_ops.Reply, bool] | None:
         """Runs a catalog operation and returns (reply, wait for flush), or None for a file operation."""
         if type(op) is drive_ops.Several:
-            return run_batched_ops(self.small, op)
-        function = self._small.get(type(op))
+            return run_batched_ops(self.run_catalog_op, op)
+        function = self._handlers.get(type(op))
         if not self._rollback_checked and not isinstance(op, _ALLOWED_BEFORE_ROLLBACK_CHECK):
             self._rollback_checked = self._watermarks.rollback_checked
             if not self._rollback_checked:
                 raise DriveError(DriveFault.REBUILDING, "the rollback check has not finished")
         return None if function is None else function(op)
 
-    def large(self, call: int, op: object) -> None:
+    def start_file_op(self, call: int, op: drive_ops.DriveOp) -> None:
         """Starts a file operation, which sends its own reply."""
         finish = partial(self._finish, call)
         match op:
@@ -211,7 +211,7 @@ class Store:
             case drive_ops.ShardRead():
                 self.files.read(op, finish)
             case drive_ops.ShardCheck():
-                if not self._owned(op.data_id) and self.catalog.filling and op.deep:
+                if not self._owned(op.data_id) and self.catalog.rebuilding and op.deep:
                     whole = partial(self._file_synced, op.data_id, op.size)
                     self.files.salvage(op, whole, partial(self._finish_synced, call))
                 elif not self._owned(op.data_id):
@@ -398,7 +398,7 @@ class Store:
             len(catalog.in_doubt),
             catalog.queue_depth,
             took_s,
-            catalog.filling,
+            catalog.rebuilding,
             catalog.scrub,
             self._space.reserve_bytes,
             self._space.full,

@@ -14,15 +14,15 @@ Answer = tuple[drive_ops.Reply, bool]
 
 
 def run_batched_ops(
-    small: Callable[[drive_ops.DriveOp], Answer | None], op: drive_ops.Several
+    run_one: Callable[[drive_ops.DriveOp], Answer | None], op: drive_ops.Several
 ) -> Answer:
-    """Runs each operation with `small` and collects the replies. Raises an error that condemns the drive."""
+    """Runs each operation with `run_one` and collects the replies. Raises an error that condemns the drive."""
     found: list[bytes] = []
     waits = False
     for data in op.ops:
         try:
             one = drive_ops.decode_op(data)
-            answer = small(one)
+            answer = run_one(one)
             if answer is None:
                 raise DriveError(DriveFault.BAD_REQUEST, f"{type(one).__name__} cannot be batched")
             reply = answer[0]

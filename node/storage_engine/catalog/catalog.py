@@ -73,7 +73,7 @@ class Catalog:
         self.marked = 0  # the last batch with a marked row
         self.tallies = UsageCounters(self)
         self.was_clean = self._open(drive_id, new_cluster, fresh=fresh)
-        self.filling = self.get(rows.ROW_REBUILDING) is not None
+        self.rebuilding = self.get(rows.ROW_REBUILDING) is not None
         self._load()
 
     # ---- opening and closing ---------------------------------------------------------------------

@@ -44,7 +44,7 @@ class KeyOps:
     def read(self, op: drive_ops.Read) -> Answer:
         catalog, key = self._catalog, op.key
         register = catalog.load(key)
-        if catalog.filling and not register.entries:
+        if catalog.rebuilding and not register.entries:
             raise _rebuilding_error()
         entries = []
         for entry in register.entries:
@@ -73,16 +73,16 @@ class KeyOps:
         Such a drive must not report the key as absent or vote on it, because its earlier promises are lost.
         """
         register = self._catalog.load(key)
-        if self._catalog.filling and not register.entries:
+        if self._catalog.rebuilding and not register.entries:
             raise _rebuilding_error()
         return register
 
     def filled(self, op: drive_ops.Filled) -> Answer:
         catalog = self._catalog
-        if catalog.filling:
+        if catalog.rebuilding:
             catalog.raise_floor(op.floor)
             catalog.delete(rows.ROW_REBUILDING)
-            catalog.filling = False
+            catalog.rebuilding = False
             return drive_ops.Done(), True
         return drive_ops.Done(), catalog.anything_unsynced()
 
@@ -113,7 +113,7 @@ class KeyOps:
             if error.fault is not DriveFault.CORRUPT:
                 raise
             return Register(), True
-        return register, self._catalog.filling and not register.entries
+        return register, self._catalog.rebuilding and not register.entries
 
     def _forget_lost(self, key: bytes) -> None:
         """Drops the in-doubt entries of a corrupt row and invalidates the usage counters."""
@@ -138,7 +138,7 @@ class KeyOps:
         except rec.RecordError as error:
             raise DriveError(DriveFault.CORRUPT, str(error)) from error
         epoch = record.epoch
-        if catalog.filling and not register.entries:
+        if catalog.rebuilding and not register.entries:
             raise _rebuilding_error()
         if op.view < catalog.view:
             raise DriveError(
@@ -198,7 +198,7 @@ class KeyOps:
         # Repair restores a corrupt row in the same way as a key on a replacement drive.
         register, lost = self._perhaps_lost(key)
         if lost:
-            if not op.highest or (catalog.filling and not op.refill):
+            if not op.highest or (catalog.rebuilding and not op.refill):
                 self._known(key)  # raises the specific error
             register = reg.fence(register, op.highest)
         known = register.find(record.epoch)
@@ -313,7 +313,7 @@ class KeyOps:
 
     def standing(self, op: drive_ops.Standing) -> Answer:
         catalog = self._catalog
-        if catalog.filling:
+        if catalog.rebuilding:
             raise _rebuilding_error()
         kinds = bytes(self._tombstone_state(_key(key), epoch) for key, epoch in op.tombstones)
         # Always wait for a flush, so that commit flags and the entries that they dropped are durable.

@@ -26,6 +26,7 @@ from xxhash import xxh3_64_digest, xxh3_64_intdigest
 from node.limits import DRIVE_EMBEDDED_SHARD_BYTES
 from node.protocol import epoch as ep
 from node.protocol.drive_ops import DriveFault, ScrubState, UsageCounts
+from node.protocol.register import EntryRow as EntryRow
 from node.storage_engine.faults import DriveError
 
 T = TypeVar("T")
@@ -51,15 +52,6 @@ SHARD_NONE = b""
 SHARD_APART = b"\x01"  # stored in its own row
 SHARD_LOST = b"\x02"  # the record was repaired without its shard
 _EMBEDDED = b"\x00"
-
-
-class EntryRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The stored form of one version, which is the payload of a register entry."""
-
-    epoch: bytes
-    base: bytes
-    record: bytes
-    shard: bytes  # SHARD_NONE, SHARD_APART, SHARD_LOST, or a zero byte and the shard
 
 
 class RegisterRow(msgspec.Struct, array_like=True, frozen=True, gc=False):

@@ -28,7 +28,7 @@ class ScanOps:
         self._catalog = catalog
 
     def scan(self, op: drive_ops.Scan) -> tuple[drive_ops.Reply, bool]:
-        if self._catalog.filling:
+        if self._catalog.rebuilding:
             raise DriveError(DriveFault.REBUILDING, "this drive was replaced and is being rebuilt")
         self._catalog.write_out()
         return self._answer(op), self._catalog.anything_unsynced()

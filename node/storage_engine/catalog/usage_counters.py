@@ -43,7 +43,7 @@ class Catalog(Protocol):
 
     engine: Engine
     wall: Callable[[], float]
-    filling: bool
+    rebuilding: bool
     in_doubt: dict[bytes, dict[bytes, float]]
 
     def get(self, row: bytes) -> bytes | None: ...
@@ -121,7 +121,7 @@ class UsageCounters:
 
     # ---- drive operations ----
     def report(self, op: drive_ops.Tallies) -> tuple[drive_ops.Reply, bool]:
-        if not self.counted_s or self._catalog.filling:
+        if not self.counted_s or self._catalog.rebuilding:
             return drive_ops.BucketUsages(()), False
         if not op.buckets:
             total = map(sum, zip(_NONE, *self._tallies.values(), strict=True))
