@@ -187,7 +187,7 @@ def logged(cluster: DevCluster) -> dict[str, Any]:
                 line = json.loads(text)
                 if line["event"] == "request" and line["code"] == "SlowDown":
                     refusals_s.append(float(line["seconds"]))
-                elif line["event"] == "unexpected":
+                elif line["event"] == "unexpected error":
                     unforeseen.append(text)
     return {"refusals, by the nodes": spread(refusals_s), "unforeseen errors": unforeseen}
 

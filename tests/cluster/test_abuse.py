@@ -41,4 +41,4 @@ def test_nothing_a_client_asks_is_an_error_of_the_server(world: DevWorld) -> Non
         asker.judge(case)
     assert not asker.wrong, "\n".join(asker.wrong[:20])
     assert asker.asked > 8000
-    assert "Traceback" not in world.log(1) and '"unexpected"' not in world.log(1)
+    assert "Traceback" not in world.log(1) and '"unexpected' not in world.log(1)

@@ -139,7 +139,7 @@ async def asker(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Asker]:
         status, text = await found.ask("iam", form_of(ACTIONS[action], {n: GOOD[n] for n in names}))
         assert status == 200, text
     yield found
-    unforeseen = [line for line in world.logged if line["event"] == "unexpected"]
+    unforeseen = [line for line in world.logged if line["event"] == "unexpected error"]
     assert not unforeseen, unforeseen[:3]
 
 

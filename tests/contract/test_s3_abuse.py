@@ -26,7 +26,7 @@ def asker(world: World) -> Iterator[Asker]:
     found = Asker("127.0.0.1", world.port, ROOT, ROOT_SECRET)
     world.logged.clear()
     yield found
-    unforeseen = [line for line in world.logged if line["event"] == "unexpected"]
+    unforeseen = [line for line in world.logged if line["event"] == "unexpected error"]
     assert not unforeseen, unforeseen[:3]
 
 

@@ -25,9 +25,9 @@ from botocore.exceptions import ClientError
 from iam.sigv4 import presign, sign_headers
 from node import limits
 from node.errors import QuorumLost
-from node.s3.messages.codec import XML_DECLARATION
 from node.s3.operations.table import IMPLEMENTED, OPERATIONS
 from node.s3.types import Level
+from node.xml_writer import DECLARATION
 from tests.contract import encryption_story, versioning_story
 from tests.fakes.memory_store import checksum
 from tests.fakes.s3_model import check_answer
@@ -495,8 +495,8 @@ def test_a_client_hears_that_its_copy_goes_on(
     answer = http.client.HTTPResponse(connection)
     answer.begin()
     assert answer.headers["Transfer-Encoding"] == ("chunked" if version == "1.1" else None)
-    begun = answer.read(len(XML_DECLARATION) + 3)
-    assert (answer.status, begun) == (200, XML_DECLARATION.encode() + b"   ")
+    begun = answer.read(len(DECLARATION) + 3)
+    assert (answer.status, begun) == (200, DECLARATION.encode() + b"   ")
     assert world.loop is not None
     world.loop.call_soon_threadsafe(heard.set)
     document = ElementTree.fromstring(begun + answer.read())

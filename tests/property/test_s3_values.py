@@ -28,6 +28,7 @@ from node.s3.messages.body import open_body
 from node.s3.operations.table import IMPLEMENTED, OPERATIONS
 from node.s3.operations.unsupported import FOREIGN_SUBRESOURCES
 from node.s3.types import Operation, Request
+from node.xml_writer import escape
 
 KEYS = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0"), min_size=1)
 # What XML 1.0 can hold at all; S3 writes the rest as references that lenient parsers take.
@@ -60,13 +61,13 @@ def test_percent_encoding_reads_back(key: str) -> None:
 
 @given(XML_TEXT)
 def test_escaped_text_reads_back(text: str) -> None:
-    element = ElementTree.fromstring(f"<a>{codec.escape(text)}</a>")
+    element = ElementTree.fromstring(f"<a>{escape(text)}</a>")
     assert (element.text or "") == text
 
 
 @given(st.text(st.characters(exclude_categories=["Cs"])))
 def test_escaping_leaves_no_markup_and_no_control(text: str) -> None:
-    escaped = codec.escape(text)
+    escaped = escape(text)
     assert not any(c in escaped for c in "<>\"'") and not any(c < " " for c in escaped)
 
 
@@ -146,7 +147,7 @@ def test_no_document_breaks_the_reader(data: bytes) -> None:
 
 @given(st.lists(XML_TEXT.filter(lambda key: bool(key)), min_size=1, max_size=20), st.booleans())
 def test_delete_documents_read_back(keys: list[str], quiet: bool) -> None:
-    text = "".join(f"<Object><Key>{codec.escape(key)}</Key></Object>" for key in keys)
+    text = "".join(f"<Object><Key>{escape(key)}</Key></Object>" for key in keys)
     flag = "<Quiet>true</Quiet>" if quiet else ""
     got_quiet, entries = documents.delete_entries(
         f'<Delete xmlns="{codec.NAMESPACE}">{text}{flag}</Delete>'.encode()

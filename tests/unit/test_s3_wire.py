@@ -599,7 +599,7 @@ def test_failures_inside_become_s3_errors(
         setattr(getattr(wire.world, place), "failure", None)  # noqa: B010
     if status == 500:
         logged = wire.world.logged
-        assert any(e["event"] == "unexpected" and e["exc_info"] is failure for e in logged)
+        assert any(e["event"] == "unexpected error" and e["exc_info"] is failure for e in logged)
         assert any(e.get("reason") == f"RuntimeError: {failure}" for e in logged)
 
 
