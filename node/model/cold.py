@@ -52,9 +52,9 @@ def with_original_parts(record: Record) -> Record:
     """Returns the record with the part layout that clients see."""
     if not is_remote_only(record):
         return record
-    place = location_of(record)
-    assert place is not None
-    return records.replace(record, parts=place.parts)
+    location = location_of(record)
+    assert location is not None
+    return records.replace(record, parts=location.parts)
 
 
 def own_headers(record: Record) -> dict[str, str]:
@@ -62,9 +62,9 @@ def own_headers(record: Record) -> dict[str, str]:
     return {n: v for n, v in record.headers.items() if n not in (CLASS_HEADER, RESTORE_HEADER)}
 
 
-def transitioned(record: Record, name: str, place: ColdLocation) -> Record:
-    """Returns the record after its transition to `place`, in the storage class `name`."""
-    system = {**record.system, _LOCATION: base64.b64encode(_encode(place)).decode()}
+def transitioned(record: Record, name: str, location: ColdLocation) -> Record:
+    """Returns the record after its transition to `location`, in the storage class `name`."""
+    system = {**record.system, _LOCATION: base64.b64encode(_encode(location)).decode()}
     headers = {**own_headers(record), CLASS_HEADER: name}
     return records.replace(record, parts=(), headers=headers, system=system)
 

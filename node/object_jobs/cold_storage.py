@@ -156,10 +156,10 @@ class ColdStorage:
         open_local = self._local(there, record)
         digests = await digests_of(open_local)
         parts = tuple(msgspec.structs.replace(part, data_id=b"") for part in record.parts)
-        place = ColdLocation(target, name, digests.sums, parts)
+        location = ColdLocation(target, name, digests.sums, parts)
         await self._write(_OBJECTS + name, there)
         try:
-            await self._transfer.upload(open_local, record, place, digests)
+            await self._transfer.upload(open_local, record, location, digests)
         except (TargetFailed, CodedError) as error:
             failures.count, failures.reason = failures.count + 1, f"{target} {error}"
             # One object that the target refuses must not hold up the others.
@@ -175,7 +175,7 @@ class ColdStorage:
         def leave(now: Record) -> Record:
             if _data_of(now) != _data_of(record) or self._clock.now() > begun_s + COLD_GRACE_S / 2:
                 raise PreconditionFailed()  # overwritten, or too close to being swept
-            return cold.transitioned(now, storage_class, place)
+            return cold.transitioned(now, storage_class, location)
 
         await self._objects.cold.rewrite_record(
             bucket, key, version, leave, deadline=self._deadline()
@@ -277,10 +277,10 @@ class ColdStorage:
             record = await self._objects.version(
                 there.bucket, there.key, there.version, deadline=self._deadline()
             )
-            place = None if record is None else cold.location_of(record)
-            if record is not None and place is not None and place.name == remote_name:
+            location = None if record is None else cold.location_of(record)
+            if record is not None and location is not None and location.name == remote_name:
                 size = there.size
-                await self._maintain_restored_copy(there, place, record)
+                await self._maintain_restored_copy(there, location, record)
             elif self._clock.now() >= there.begun_s + COLD_GRACE_S:  # else still uploading
                 await self._rewrite_record(there, remote_name)
                 await self._delete(there.target, remote_name)
@@ -295,8 +295,8 @@ class ColdStorage:
         """Rewrites the version to supersede any record on an offline drive that still refers to the object `name`."""
 
         def same(now: Record) -> Record:
-            place = cold.location_of(now)
-            if place is not None and place.name == name:
+            location = cold.location_of(now)
+            if location is not None and location.name == name:
                 raise PreconditionFailed()
             return now
 
@@ -314,7 +314,7 @@ class ColdStorage:
                 raise
 
     async def _maintain_restored_copy(
-        self, there: _ColdObject, place: ColdLocation, record: Record
+        self, there: _ColdObject, location: ColdLocation, record: Record
     ) -> None:
         """Deletes a restored copy that has expired, and completes a restore that was interrupted."""
         until_s, name = cold.restore_expiry(record), (there.bucket, there.key, there.version)
@@ -323,7 +323,7 @@ class ColdStorage:
 
         def expire(now: Record) -> Record:
             # The version may have been overwritten, or restored again, while the target was read.
-            if cold.location_of(now) != place or cold.restore_expiry(now) != until_s:
+            if cold.location_of(now) != location or cold.restore_expiry(now) != until_s:
                 raise PreconditionFailed()
             if now.parts and _data_of(now) != _data_of(record):
                 raise PreconditionFailed()
@@ -334,13 +334,15 @@ class ColdStorage:
                 await self._objects.cold.restore_data(*name, deadline=self._deadline())
                 return
             if any(_data_of(record)):
-                await self._ensure_intact(there, place, record)
+                await self._ensure_intact(there, location, record)
             await self._objects.cold.rewrite_record(*name, expire, deadline=self._deadline())
 
-    async def _ensure_intact(self, there: _ColdObject, place: ColdLocation, record: Record) -> None:
+    async def _ensure_intact(
+        self, there: _ColdObject, location: ColdLocation, record: Record
+    ) -> None:
         """Verifies the remote object. If it is corrupt or missing, uploads the restored copy again."""
         try:
-            await self._transfer.verify(record, place)
+            await self._transfer.verify(record, location)
         except (DataCorrupt, ColdObjectMissing) as error:
             self._log.warning(
                 "cold object damaged at its target",
@@ -351,9 +353,9 @@ class ColdStorage:
             )
             open_local = self._local(there, record)
             digests = await digests_of(open_local)
-            if digests.sums != place.sums:
+            if digests.sums != location.sums:
                 raise
-            await self._transfer.upload(open_local, record, place, digests)
+            await self._transfer.upload(open_local, record, location, digests)
 
     async def _write(self, name: str, value: msgspec.Struct) -> None:
         data = msgspec.json.encode(value)

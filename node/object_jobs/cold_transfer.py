@@ -37,11 +37,11 @@ class ColdReads:
     def __init__(self, endpoints: Endpoints) -> None:
         self._endpoints = endpoints
 
-    async def __call__(self, place: ColdLocation, start: int, end: int) -> bytes:
-        target, _, bucket = place.target.partition("/")
+    async def __call__(self, location: ColdLocation, start: int, end: int) -> bytes:
+        target, _, bucket = location.target.partition("/")
         there = self._endpoints.bucket(target, bucket, row="read_source")
         headers = {**_PLAIN, "range": f"bytes={start}-{end - 1}"}
-        answer = await there.ask("GET", place.name, (), headers, max_bytes=_RESPONSE_BYTES)
+        answer = await there.ask("GET", location.name, (), headers, max_bytes=_RESPONSE_BYTES)
         if answer.status in (200, 206):
             return answer.body
         if answer.status == 416:
@@ -49,7 +49,7 @@ class ColdReads:
         error = refusal(answer)
         is_missing = isinstance(error, CodedError) and error.code == "NoSuchKey"
         raise (ColdObjectMissing if is_missing else TargetFailed)(
-            f"{place.target} {error} for the data of an object"
+            f"{location.target} {error} for the data of an object"
         )
 
 
@@ -97,35 +97,35 @@ class ColdTransfer:
         return self._endpoints.bucket(name, bucket)
 
     async def upload(
-        self, open_local: Open, record: Record, place: ColdLocation, digests: Digests
+        self, open_local: Open, record: Record, location: ColdLocation, digests: Digests
     ) -> None:
         """Uploads the data and verifies it. Raises CodedError if the target rejects or alters it."""
-        there = self.bucket(place.target)
+        there = self.bucket(location.target)
         headers = {
             "content-type": "application/octet-stream",
             "x-amz-content-sha256": digests.sha256,
         }
         reading = await open_local()
         try:
-            await there.call("PUT", place.name, (), headers, _bytes_of(reading), record.size)
+            await there.call("PUT", location.name, (), headers, _bytes_of(reading), record.size)
         finally:
             await reading.close()
         # Reading the last byte also proves that the key may read, and that the target serves ranges.
         last = record.size - 1
         headers = {**_PLAIN, "range": f"bytes={last}-{last}"}
-        seen = await there.call("GET", place.name, (), headers, max_bytes=_RESPONSE_BYTES)
+        seen = await there.call("GET", location.name, (), headers, max_bytes=_RESPONSE_BYTES)
         has_size = seen.headers.get("content-range") == f"bytes {last}-{last}/{record.size}"
         if not has_size or seen.headers.get("etag", "").strip('"') != digests.md5:
             try:
-                await self.verify(record, place)
+                await self.verify(record, location)
             except DataCorrupt:
                 raise CodedError(
                     "BadDigest", "returned data that differs from the upload"
                 ) from None
 
-    async def verify(self, record: Record, place: ColdLocation) -> None:
+    async def verify(self, record: Record, location: ColdLocation) -> None:
         """Reads the whole object from the target. Raises DataCorrupt or Missing."""
-        async for _ in ColdObjectReader(self._read, record, place, 0, record.size).chunks():
+        async for _ in ColdObjectReader(self._read, record, location, 0, record.size).chunks():
             pass
 
 
