@@ -189,7 +189,7 @@ class ClusterView(Protocol):
         """Starts a redundancy scan in the background and returns its progress with the previous result."""
         ...
 
-    def own_census(self) -> RedundancyScan: ...
+    def scan_progress(self) -> RedundancyScan: ...
 
     async def start_scrub(self, *, deadline: float) -> Scrub:
         """Starts a scrub from the beginning on every online node, without waiting for it."""
@@ -241,8 +241,8 @@ class ClusterView(Protocol):
         """Requests a node's readiness from that node. Raises Unavailable if it does not respond."""
         ...
 
-    async def end_node(
-        self, node: str, *, anew: bool, force: bool, deadline: float
+    async def stop_node(
+        self, node: str, *, restart: bool, force: bool, deadline: float
     ) -> NodeReadiness:
         """Stops or restarts a node gracefully. Without `force`, refuses if the cluster needs the node."""
         ...

@@ -31,8 +31,8 @@ class RollingRestart:
         if self.work is not None and not self.work.done():
             raise CodedError("OperationAborted", "a rolling restart is already in progress")
         # A single-node cluster cannot stay available, so its restart is forced.
-        before = await self._view.end_node(
-            names[0], anew=True, force=len(names) == 1, deadline=deadline
+        before = await self._view.stop_node(
+            names[0], restart=True, force=len(names) == 1, deadline=deadline
         )
         self.work = asyncio.create_task(self._restart(names, before))
 
@@ -53,8 +53,8 @@ class RollingRestart:
         end = self._clock.monotonic() + limits.NODE_RETURN_S
         while True:
             try:
-                return await self._view.end_node(
-                    name, anew=True, force=False, deadline=self._soon()
+                return await self._view.stop_node(
+                    name, restart=True, force=False, deadline=self._soon()
                 )
             except HoldfastError:
                 await self._wait(end)

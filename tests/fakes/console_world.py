@@ -168,12 +168,12 @@ class FakeView:
     async def diagnosis(self, node: str, *, deadline: float) -> models.SupportBundle:
         return models.SupportBundle(node=node, files={"config.json": "[]"})
 
-    async def end_node(
-        self, node: str, *, anew: bool, force: bool, deadline: float
+    async def stop_node(
+        self, node: str, *, restart: bool, force: bool, deadline: float
     ) -> models.NodeReadiness:
         if node == "needed:1" and not force:
             raise CodedError("NodeNeeded", "set 0 misses 1 drives for writes")
-        self.asked.append(("restart" if anew else "stop", node))
+        self.asked.append(("restart" if restart else "stop", node))
         return await self.readiness(node, deadline=deadline)
 
     async def pause_repair(self, paused: bool, *, deadline: float) -> models.Repair:
@@ -186,7 +186,7 @@ class FakeView:
 
     def start_scan(self) -> models.RedundancyScan:
         self.counting = True
-        return self.own_census()
+        return self.scan_progress()
 
     async def start_scrub(self, *, deadline: float) -> models.Scrub:
         return self.scrub()
@@ -194,7 +194,7 @@ class FakeView:
     def scrub(self) -> models.Scrub:
         return models.Scrub(drives=(models.ScrubbedDrive(drive="node1:9002/data/disk1", keys=3),))
 
-    def own_census(self) -> models.RedundancyScan:
+    def scan_progress(self) -> models.RedundancyScan:
         return models.RedundancyScan(
             objects=3,
             by_shards={"12": 1, "16": 2},

@@ -335,10 +335,10 @@ class Restarting(FakeView):
         self.starts = {"a": 1, "b": 1}
         self.silent = 0
 
-    async def end_node(
-        self, node: str, *, anew: bool, force: bool, deadline: float
+    async def stop_node(
+        self, node: str, *, restart: bool, force: bool, deadline: float
     ) -> models.NodeReadiness:
-        assert anew and not force
+        assert restart and not force
         if self.refusals:
             self.refusals -= 1
             raise CodedError("NodeNeeded", "set 0 misses 1 drives for writes")
