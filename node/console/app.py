@@ -52,12 +52,12 @@ _MESSAGES = {404: "Page not found.", 405: "This page does not support the reques
 class ConsoleApp(FastAPI):
     """A FastAPI application that sends every HTTP request through `RequestMiddleware` first."""
 
-    middleware: RequestMiddleware
+    request_middleware: RequestMiddleware
     access: AccessControl
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
-            await self.middleware(scope, receive, send)
+            await self.request_middleware(scope, receive, send)
         else:
             await super().__call__(scope, receive, send)
 
@@ -105,7 +105,9 @@ def create_console(
         redoc_url=None,
     )
     app.access = access
-    app.middleware = RequestMiddleware(app.dispatch, guard, clock, rng, metrics, services.log)
+    app.request_middleware = RequestMiddleware(
+        app.dispatch, guard, clock, rng, metrics, services.log
+    )
     _add_error_handlers(app, pages)
     _add_schema(app)
     # Not include_router: it builds every route a second time, during the first request and on the event loop.

@@ -16,15 +16,14 @@ from node.errors import Unavailable
 from node.limits import ADMIN_PAGE, LOCK_ATTEMPT_S
 from node.model.buckets import BucketUsage
 from node.quorum.fan_out import FanOut
-from node.status import alerts as alert_facts
-from node.status import encryption as encryption_facts
-from node.status import history as history_facts
-from node.status import members as member_facts
-from node.status import node_logs as recent_facts
-from node.status import pools as pool_facts
-from node.status import repair as repair_facts
-from node.status import replication as replication_facts
-from node.status import safe_shutdown
+from node.status import alerts as alert_status
+from node.status import encryption as encryption_status
+from node.status import history as history_status
+from node.status import members as member_status
+from node.status import node_logs, safe_shutdown
+from node.status import pools as pool_status
+from node.status import repair as repair_status
+from node.status import replication as replication_status
 from node.status.notices import notices
 from node.status.reports import (
     AcceptDrive,
@@ -38,7 +37,7 @@ from node.status.reports import (
 from node.status.safe_shutdown import GetReadiness, NodeReadiness, Shutdown
 
 if TYPE_CHECKING:
-    from node.status.parts import Engine, Node
+    from node.status.ports import Engine, Node
 
 _standing = msgspec.msgpack.Decoder(NodeReadiness)
 
@@ -64,7 +63,7 @@ class ClusterView:
         topology = engine.topology if engine is not None else None
         ready, details = self._node.health.ready()
         now = node.clock.monotonic()
-        facts = {name: (now - at, report) for name, (at, report) in self._exchange.heard.items()}
+        facts = {name: (now - at, report) for name, (at, report) in self._exchange.cached.items()}
         facts[node.settings.node] = (0.0, self._exchange.own())
         durability: Any = topology.durability if topology else node.settings.durability or "strict"
         return models.Cluster(
@@ -87,11 +86,11 @@ class ClusterView:
                     default="",
                 ),
             ),
-            nodes=member_facts.nodes(node, facts),
-            sets=member_facts.sets(engine.cluster) if engine is not None else (),
+            nodes=member_status.nodes(node, facts),
+            sets=member_status.sets(engine.cluster) if engine is not None else (),
             placement=self.pools(),
             repair=self.repair(),
-            lifecycle=repair_facts.lifecycle(self._exchange.online_reports().values()),
+            lifecycle=repair_status.lifecycle(self._exchange.online_reports().values()),
             holds=_holds(engine.usages.total) if engine is not None else None,
         )
 
@@ -113,9 +112,9 @@ class ClusterView:
             eta_s=queue / rate if queue and rate > 0 else None,
             paused=any(f.paused for f in every),
             fills=tuple(
-                repair_facts.rebuild(name, fill) for name, f in facts.items() for fill in f.fills
+                repair_status.rebuild(name, fill) for name, f in facts.items() for fill in f.fills
             ),
-            census=repair_facts.newest_scan(facts),
+            census=repair_status.newest_scan(facts),
         )
 
     # ---- actions --------------------------------------------------------------------------------
@@ -132,7 +131,7 @@ class ClusterView:
         )
 
     async def replication(self, bucket: str, *, deadline: float) -> models.Replication:
-        return await replication_facts.replication(
+        return await replication_status.replication(
             self._engine(), bucket, self._replication_problem(), deadline=deadline
         )
 
@@ -140,17 +139,17 @@ class ClusterView:
         engine = self._engine()
         await engine.census.take(deadline=deadline)
         facts = scan_report(engine.census, self._node.clock.monotonic())
-        return repair_facts.redundancy_scan(self._node.settings.node, facts)
+        return repair_status.redundancy_scan(self._node.settings.node, facts)
 
     def start_scan(self) -> models.RedundancyScan:
         self._engine().census.request()
-        return self.own_census()
+        return self.scan_progress()
 
-    def own_census(self) -> models.RedundancyScan:
+    def scan_progress(self) -> models.RedundancyScan:
         """Returns this node's last redundancy scan and the progress of a running one."""
         engine = self._engine()
         facts = scan_report(engine.census, self._node.clock.monotonic())
-        return repair_facts.redundancy_scan(self._node.settings.node, facts)
+        return repair_status.redundancy_scan(self._node.settings.node, facts)
 
     async def start_scrub(self, *, deadline: float) -> models.Scrub:
         self._engine().scrubber.request()
@@ -159,15 +158,15 @@ class ClusterView:
 
     def scrub(self) -> models.Scrub:
         self._exchange.mark_viewed()
-        return repair_facts.scrub(self._exchange.online_reports())
+        return repair_status.scrub(self._exchange.online_reports())
 
     async def vault_keys(self) -> models.VaultKeys:
-        return await encryption_facts.vault_keys(self._engine())
+        return await encryption_status.vault_keys(self._engine())
 
     async def key_step(
         self, wanted: models.KeyScanRequest, *, rewrap: bool, deadline: float
     ) -> models.KeyScanResult:
-        return await encryption_facts.key_step(
+        return await encryption_status.key_step(
             self._engine(), wanted, rewrap=rewrap, deadline=deadline
         )
 
@@ -209,7 +208,7 @@ class ClusterView:
         if node == self._node.settings.node:
             await self._exchange.accept(path, rebuild=rebuild)
             return
-        recent_facts.check_name(self._node, node)
+        node_logs.check_name(self._node, node)
         await self._exchange.send(node, AcceptDrive(path, rebuild), deadline=deadline)
 
     # ---- pools ----------------------------------------------------------------------------------
@@ -217,17 +216,17 @@ class ClusterView:
         node, engine = self._node, self._node.engine
         cluster = node.forming.cluster
         peers = node.membership.states()
-        drives = {name: facts.drives for name, (_, facts) in self._exchange.heard.items()}
+        drives = {name: facts.drives for name, (_, facts) in self._exchange.cached.items()}
         drives[node.settings.node] = self._exchange.own().drives
         return models.Pools(
-            pools=pool_facts.pools(cluster, node.settings.pools, drives),
+            pools=pool_status.pools(cluster, node.settings.pools, drives),
             revision=cluster.revision if cluster else 0,
             feature_level=min(
                 [node.settings.feature_level, *(p.versions.get(LEVEL, OLDEST) for p in peers)]
             ),
-            change=pool_facts.change(cluster),
+            change=pool_status.change(cluster),
             awaited=engine.pools.awaited if engine else (),
-            move=pool_facts.move(self._exchange.online_reports())
+            move=pool_status.move(self._exchange.online_reports())
             if cluster and cluster.former_weights
             else None,
         )
@@ -252,10 +251,10 @@ class ClusterView:
     async def readiness(self, node: str, *, deadline: float) -> models.NodeReadiness:
         return await self._readiness(node, GetReadiness(), deadline)
 
-    async def end_node(
-        self, node: str, *, anew: bool, force: bool, deadline: float
+    async def stop_node(
+        self, node: str, *, restart: bool, force: bool, deadline: float
     ) -> models.NodeReadiness:
-        return await self._readiness(node, Shutdown(anew, force), deadline)
+        return await self._readiness(node, Shutdown(restart, force), deadline)
 
     async def _readiness(
         self, name: str, request: GetReadiness | Shutdown, deadline: float
@@ -264,20 +263,20 @@ class ClusterView:
             report = await safe_shutdown.handle(self._node, request, deadline=deadline)
         else:
             report = _standing.decode(
-                await recent_facts.call_node(self._node, self._exchange, name, request, deadline)
+                await node_logs.call_node(self._node, self._exchange, name, request, deadline)
             )
         return models.NodeReadiness(
             node=name,
             incarnation=report.incarnation,
-            takes_writes=not report.hindrances,
-            hindrances=report.hindrances,
+            takes_writes=not report.reasons,
+            hindrances=report.reasons,
         )
 
     # ---- logs, metrics and alerts -----------------------------------------------------------------
     async def log(
         self, node: str, after: int | None, level: models.LogLevel, *, deadline: float
     ) -> models.Log:
-        return await recent_facts.log(
+        return await node_logs.log(
             self._node, self._exchange, node, ReadLog(after, level), deadline=deadline
         )
 
@@ -285,15 +284,13 @@ class ClusterView:
         self, node: str, after: int | None, *, failed: bool, slow: bool, deadline: float
     ) -> models.Trace:
         request = ReadTrace(after, failed, slow)
-        return await recent_facts.trace(
-            self._node, self._exchange, node, request, deadline=deadline
-        )
+        return await node_logs.trace(self._node, self._exchange, node, request, deadline=deadline)
 
     async def diagnosis(self, node: str, *, deadline: float) -> models.SupportBundle:
-        return await recent_facts.diagnose(self._node, self._exchange, node, deadline=deadline)
+        return await node_logs.diagnose(self._node, self._exchange, node, deadline=deadline)
 
     async def history(self, node: str, *, coarse: bool, deadline: float) -> models.History:
-        return await history_facts.history(
+        return await history_status.history(
             self._node, self._exchange, node, coarse=coarse, deadline=deadline
         )
 
@@ -308,7 +305,7 @@ class ClusterView:
             for name in self._node.settings.node_names
             if name not in online
         )
-        return alert_facts.alerts(online, silent)
+        return alert_status.alerts(online, silent)
 
     def config(self) -> tuple[models.ConfigValue, ...]:
         return tuple(

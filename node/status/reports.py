@@ -32,7 +32,7 @@ from node.status.safe_shutdown import GetReadiness, Shutdown
 from node.status.support_bundle import GetSupportBundle
 
 if TYPE_CHECKING:
-    from node.status.parts import Node
+    from node.status.ports import Node
 
 
 class DriveReport(msgspec.Struct, array_like=True, frozen=True):
@@ -209,7 +209,7 @@ class StatusExchange:
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self.heard: dict[str, tuple[float, NodeReport]] = {}
+        self.cached: dict[str, tuple[float, NodeReport]] = {}
         self._repaired: list[tuple[float, int]] = []  # samples for the rate
         self._asked_at = self._looked_at = -PEER_FACTS_QUIET_S
 
@@ -368,10 +368,10 @@ class StatusExchange:
 
     def filling(self) -> bool:
         """Returns whether a drive of this node or of an online peer is known to be rebuilding."""
-        if self._node.gate.filling():
+        if self._node.gate.rebuilding():
             return True
         alive = self._node.membership.alive()
-        return any(facts.fills for peer, (_, facts) in self.heard.items() if peer in alive)
+        return any(facts.fills for peer, (_, facts) in self.cached.items() if peer in alive)
 
     async def send(self, peer: str, order: AdminRequest, *, deadline: float) -> bytes:
         """Sends a request to one peer and returns the encoded response, or raises the peer's error."""
@@ -396,7 +396,7 @@ class StatusExchange:
         await fan_out.all_but(silent)
         now = node.clock.monotonic()
         for peer, answer in fan_out.results.items():
-            self.heard[peer] = (now, _facts.decode(answer))
+            self.cached[peer] = (now, _facts.decode(answer))
 
     def mark_viewed(self) -> None:
         """Records that a user is viewing the status, which makes polling more frequent for a while."""
@@ -405,15 +405,15 @@ class StatusExchange:
     def online_reports(self) -> dict[str, NodeReport]:
         """Returns the reports of this node and of every online peer that has sent one."""
         alive = self._node.membership.alive()
-        heard = {peer: facts for peer, (_, facts) in self.heard.items() if peer in alive}
-        return {self._node.settings.node: self.own(), **heard}
+        cached = {peer: facts for peer, (_, facts) in self.cached.items() if peer in alive}
+        return {self._node.settings.node: self.own(), **cached}
 
     def peer_time(self) -> float:
         """Returns the median wall-clock time of the peers, or this node's time if none has reported one."""
         now, alive = self._node.clock.monotonic(), self._node.membership.alive()
         clocks = [
             facts.clock_s + now - at
-            for peer, (at, facts) in self.heard.items()
+            for peer, (at, facts) in self.cached.items()
             if peer in alive and facts.clock_s
         ]
         return statistics.median(clocks) if clocks else self._node.clock.now()

@@ -19,7 +19,7 @@ from node.quorum.fan_out import FanOut
 from node.rpc.methods import Method
 
 if TYPE_CHECKING:
-    from node.status.parts import Engine, Node
+    from node.status.ports import Engine, Node
 
 NEEDED = "NodeNeeded"
 _LOCK = "cluster/departure"
@@ -32,7 +32,7 @@ class GetReadiness(msgspec.Struct, array_like=True, frozen=True, tag=5):
 class Shutdown(msgspec.Struct, array_like=True, frozen=True, tag=6):
     """ADMIN request to stop or restart gracefully. `force` skips the safety check. Returns `NodeReadiness`."""
 
-    anew: bool
+    restart: bool
     force: bool = False
 
 
@@ -40,7 +40,7 @@ class NodeReadiness(msgspec.Struct, array_like=True, frozen=True):
     """A node's readiness. `reasons` lists why it rejects writes. `incarnation` changes with each start."""
 
     incarnation: int
-    hindrances: tuple[str, ...] = ()
+    reasons: tuple[str, ...] = ()
     leaving: bool = False
 
 
@@ -62,9 +62,9 @@ async def handle(node: Node, request: GetReadiness | Shutdown, *, deadline: floa
 
 
 def _shut_down(node: Node, request: Shutdown) -> None:
-    node.ending.ask(anew=request.anew)
+    node.ending.ask(restart=request.restart)
     node.log.warning(
-        "node shutdown requested by operator", anew=node.ending.anew, force=request.force
+        "node shutdown requested by operator", restart=node.ending.restart, force=request.force
     )
 
 

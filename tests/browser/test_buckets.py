@@ -17,10 +17,10 @@ from tests.servers.process import request
 
 def test_a_bucket_is_made_and_deleted_by_its_name(console: Page, s3: Any) -> None:
     console.goto("/buckets")
-    console.get_by_role("button", name="New bucket").click()
+    console.get_by_role("button", name="Create bucket").click()
     dialog = console.get_by_role("dialog")
     dialog.get_by_label("Name").fill("made-in-the-console")
-    dialog.get_by_label("Object lock").check()
+    dialog.get_by_label("Object Lock").check()
     dialog.get_by_label("Size limit (GiB)").fill("1.5")
     dialog.get_by_role("button", name="Create").click()
     console.get_by_role("button", name="Enable Object Lock").click()
@@ -33,9 +33,9 @@ def test_a_bucket_is_made_and_deleted_by_its_name(console: Page, s3: Any) -> Non
     console.get_by_role("link", name="Settings").click()
     expect(console.get_by_label("Size limit (GiB)")).to_have_value("1.5")
     console.get_by_role("button", name="Delete this bucket").click()
-    go = console.get_by_role("button", name="Delete the bucket")
+    go = console.get_by_role("button", name="Delete bucket")
     expect(go).to_be_disabled()
-    console.get_by_label("Type made-in-the-console to go on").fill("made-in-the-console")
+    console.get_by_label("Type made-in-the-console to confirm").fill("made-in-the-console")
     go.click()
     console.wait_for_url("**/buckets")
     assert "made-in-the-console" not in [each["Name"] for each in s3.list_buckets()["Buckets"]]
@@ -65,15 +65,15 @@ def bucket(s3: Any) -> Any:
 def test_settings_are_forms_and_documents(console: Page, bucket: str, s3: Any) -> None:
     console.goto(f"/buckets/{bucket}/settings?view=lifecycle")
     console.get_by_role("button", name="Add a rule").click()
-    console.get_by_label("Keys that begin with").fill("logs/")
-    console.get_by_label("Delete after days").fill("30")
+    console.get_by_label("Prefix").fill("logs/")
+    console.get_by_label("Expire current versions after").fill("30")
     console.get_by_role("button", name="Save").click()
     console.get_by_role("button", name="Save rules").click()
-    expect(console.get_by_text("Stored")).to_be_visible()
+    expect(console.get_by_text("Saved")).to_be_visible()
     (rule,) = s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
     assert (rule["Filter"], rule["Expiration"]) == ({"Prefix": "logs/"}, {"Days": 30})
-    console.get_by_role("button", name="Document").click()
-    document = console.get_by_label("Document: Lifecycle")
+    console.get_by_role("button", name="Edit XML").click()
+    document = console.get_by_label("XML: Lifecycle")
     text = document.input_value()
     assert "<Days>30</Days>" in text
     document.fill(text.replace("Expiration>", "Expired>"))
@@ -83,7 +83,7 @@ def test_settings_are_forms_and_documents(console: Page, bucket: str, s3: Any) -
     document.fill(text.replace("<Prefix>logs/</Prefix>", tag))
     console.get_by_role("button", name="Save").click()
     console.get_by_role("button", name="Save rules").click()
-    expect(console.get_by_text("more than a form shows")).to_be_visible()
+    expect(console.get_by_text("XML only")).to_be_visible()
     expect(console.get_by_role("alert")).to_have_count(0)
     (rule,) = s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
     assert rule["Filter"] == {"Tag": {"Key": "kind", "Value": "raw"}}
@@ -91,20 +91,20 @@ def test_settings_are_forms_and_documents(console: Page, bucket: str, s3: Any) -
 
 # By its page and title: what is filled in, how S3 is asked for it, and what that answers then.
 FORMS = [
-    ("", "Versions", {"Bucket Versioning": "Enabled"}, "bucket_versioning", {"Status": "Enabled"}),
+    ("", "Versioning", {"Bucket Versioning": "Enabled"}, "bucket_versioning", {"Status": "Enabled"}),
     ("", "Tags", {"Name": "größe", "Value": "<b> & more"}, "bucket_tagging",
      {"TagSet": [{"Key": "größe", "Value": "<b> & more"}]}),
-    ("", "Encryption", {"Encryption type": "AES256"}, "bucket_encryption",
+    ("", "Default encryption", {"Encryption type": "AES256"}, "bucket_encryption",
      {"ServerSideEncryptionConfiguration": {"Rules": [
          {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}}),
-    ("access", "Public access", {"through any public bucket policies": "On"}, "public_access_block",
+    ("access", "Block Public Access", {"through any public bucket policies": "On"}, "public_access_block",
      {"PublicAccessBlockConfiguration": {
          "BlockPublicAcls": False, "IgnorePublicAcls": False,
          "BlockPublicPolicy": False, "RestrictPublicBuckets": True}}),
-    ("access", "Other web sites", {"Sites": "https://shop.example.com"}, "bucket_cors",
+    ("access", "CORS", {"Sites": "https://shop.example.com"}, "bucket_cors",
      {"CORSRules": [{"AllowedHeaders": ["*"], "AllowedMethods": ["GET"],
                      "AllowedOrigins": ["https://shop.example.com"], "ExposeHeaders": ["ETag"]}]}),
-    ("site", "Web site",
+    ("site", "Website",
      {"Static website hosting": "Enabled", "Index document": "index.html", "Error document": "404.html"},
      "bucket_website",
      {"IndexDocument": {"Suffix": "index.html"}, "ErrorDocument": {"Key": "404.html"}}),
@@ -116,7 +116,7 @@ def test_what_a_form_says_is_what_s3_has(console: Page, bucket: str, s3: Any) ->
         console.goto(f"/buckets/{bucket}/settings?view={view}")
         form = console.get_by_role("region", name=title, exact=True)
         expect(form.get_by_role("button", name="Save")).to_be_visible()
-        if title in ("Tags", "Other web sites"):
+        if title in ("Tags", "CORS"):
             form.get_by_role("button", name="Add a ").click()
         for label, value in fields.items():
             field = form.get_by_label(label)
@@ -134,8 +134,8 @@ def test_what_a_form_says_is_what_s3_has(console: Page, bucket: str, s3: Any) ->
 
 def test_access_is_given_to_everybody_and_taken_back(console: Page, bucket: str, s3: Any) -> None:
     console.goto(f"/buckets/{bucket}/settings?view=access")
-    policy = console.get_by_role("region", name="Policy")
-    policy.get_by_label("Begin with a usual one").select_option("Anybody may read")
+    policy = console.get_by_role("region", name="Bucket policy")
+    policy.get_by_label("Template").select_option("Public read")
     policy.get_by_role("button", name="Save").click()
     expect(policy.get_by_role("button", name="Delete")).to_be_visible()
     expect(console.get_by_text("Public", exact=True)).to_be_visible()
@@ -150,10 +150,10 @@ def test_access_is_given_to_everybody_and_taken_back(console: Page, bucket: str,
 
 def test_a_bucket_that_exists_is_not_created_again(console: Page, bucket: str, s3: Any) -> None:
     console.goto("/buckets")
-    console.get_by_role("button", name="New bucket").click()
+    console.get_by_role("button", name="Create bucket").click()
     dialog = console.get_by_role("dialog")
     dialog.get_by_label("Name").fill(bucket)
-    dialog.get_by_label("Keep versions").check()
+    dialog.get_by_label("Bucket Versioning").check()
     dialog.get_by_role("button", name="Create").click()
     expect(dialog.get_by_role("alert")).to_contain_text("BucketAlready")
     assert "Status" not in s3.get_bucket_versioning(Bucket=bucket)
@@ -197,7 +197,7 @@ def test_a_user_who_is_limited_to_a_prefix_is_asked_for_the_folder(
     listing = allow("s3:ListBucket", f"arn:aws:s3:::{bucket}", Condition=condition)
     page = visit(f"/buckets/{bucket}", user=new_user(iam, "ida", listing))
     page.get_by_label("Folder", exact=True).fill("home/ida")
-    expect(page.get_by_text("Nothing is here")).to_be_hidden()
+    expect(page.get_by_text("No objects.")).to_be_hidden()
     page.get_by_role("button", name="Open folder").click()
     expect(page.get_by_role("link", name="a.txt", exact=True)).to_be_visible()
     page.get_by_role("link", name="home", exact=True).click()

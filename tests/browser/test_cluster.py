@@ -30,11 +30,11 @@ def test_requests_are_seen_as_they_come_and_as_charts(console: Page, s3: Any) ->
     row = console.get_by_role("row").filter(has_text="seen-at-once").filter(has_text="CreateBucket")
     expect(row).to_be_visible()
     s3.delete_bucket(Bucket="seen-at-once")
-    console.get_by_label("Lines with").fill("DeleteBucket")
+    console.get_by_label("Search").fill("DeleteBucket")
     expect(row).to_be_hidden()
     console.goto("/load")
     expect(console.get_by_role("figure")).to_have_count(4, timeout=30_000)
-    expect(console.get_by_role("figure").first).to_contain_text("Requests a second")
+    expect(console.get_by_role("figure").first).to_contain_text("Requests per second")
 
 
 def test_a_dark_node_costs_nothing_and_is_named(console: Page, world: DevWorld) -> None:
@@ -43,21 +43,21 @@ def test_a_dark_node_costs_nothing_and_is_named(console: Page, world: DevWorld) 
     name = world.members[3].environment["HOLDFAST_NODE"]
     with dark(world, 4):
         node = console.get_by_role("region", name=f"Node {name}")
-        expect(node).to_contain_text("dark")
-        expect(console.get_by_role("region", name="Condition")).to_contain_text(
+        expect(node).to_contain_text("offline")
+        expect(console.get_by_role("region", name="Health")).to_contain_text(
             f"{name} has been dark"
         )
         for path in PAGES:
             console.goto(path)
             expect(console.get_by_role("heading", level=1)).to_be_visible()
         console.goto("/alerts")
-        expect(console.get_by_text("Nothing is known of")).to_contain_text(name)
+        expect(console.get_by_text("does not include alerts from")).to_contain_text(name)
         console.goto("/load")
-        expect(console.get_by_text("Missing here")).to_contain_text(f"{name} (it is dark)")
+        expect(console.get_by_text("No data from")).to_contain_text(f"{name} (offline)")
         console.goto("/logs")
-        expect(console.get_by_text("Not to be had now")).to_contain_text(name)
+        expect(console.get_by_text("Unreachable:")).to_contain_text(name)
     console.goto("/cluster")
-    expect(console.get_by_role("region", name=f"Node {name}")).to_contain_text("ms away")
+    expect(console.get_by_role("region", name=f"Node {name}")).to_contain_text("ms round trip")
 
 
 def test_a_drive_that_lost_its_catalog_is_rebuilt_by_its_button(

@@ -82,9 +82,9 @@ def test_saving_metadata_and_restoring_keep_everything_else(
     assert len(versions(s3, bucket)) == 1 and properties(s3, bucket, "report") == before
 
     form = section(console, bucket, "report", "Metadata")
-    form.get_by_label("Value of the value").first.fill("bob")
+    form.get_by_label("Value of the metadata entry").first.fill("bob")
     form.get_by_role("button", name="Save").click()
-    expect(console.get_by_text("Metadata stored")).to_be_visible()
+    expect(console.get_by_text("Metadata saved")).to_be_visible()
     edited = before | {"Metadata": before["Metadata"] | {"author": "bob"}}
     assert properties(s3, bucket, "report") == edited
 
@@ -107,7 +107,7 @@ def test_a_retention_is_confirmed_and_never_shown_as_absent(
     expect(question).to_be_visible()
     assert "ObjectLockMode" not in s3.head_object(Bucket=bucket, Key="a")
     question.get_by_role("button", name="Save changes").click()
-    expect(console.get_by_text("Stored", exact=True)).to_be_visible()
+    expect(console.get_by_text("Saved", exact=True)).to_be_visible()
     assert s3.head_object(Bucket=bucket, Key="a")["ObjectLockMode"] == "COMPLIANCE"
 
     reader = visit(user=new_user(iam, "reader", allow(["s3:ListBucket", "s3:GetObject"], "*")))
@@ -186,7 +186,7 @@ def test_a_folder_that_exists_is_refused(console: Page, bucket: str, s3: Any) ->
         s3.put_object(Bucket=bucket, Key=key, Body=b"")
     before = versions(s3, bucket)
     console.goto(f"/buckets/{bucket}")
-    console.get_by_role("button", name="New folder").click()
+    console.get_by_role("button", name="Create folder").click()
     name = console.get_by_role("dialog").get_by_label("Name")
 
     def refused(folder: str) -> None:

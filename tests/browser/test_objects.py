@@ -88,7 +88,7 @@ def test_files_and_folders_are_uploaded_straight_to_s3(
         console.get_by_role("button", name="Upload folder").click()
     chooser.value.set_files(folder)
     expect(row(console, "trip/")).to_be_visible()
-    expect(console.get_by_role("region", name="Uploads")).to_contain_text("All is stored")
+    expect(console.get_by_role("region", name="Uploads")).to_contain_text("Upload complete")
     assert uploads and not any(
         url.startswith(console.url.partition("/buckets")[0]) for url in uploads
     )
@@ -134,7 +134,7 @@ def test_an_upload_that_failed_is_sent_again_and_one_under_way_is_cancelled(
         ]
     )
     uploads = console.get_by_role("region", name="Uploads")
-    expect(uploads).to_contain_text("not stored: Not today")
+    expect(uploads).to_contain_text("failed: Not today")
     uploads.get_by_role("button", name="Cancel slow.txt").click()
     expect(uploads).to_contain_text("cancelled")
     console.unroute(at_s3)
@@ -154,11 +154,11 @@ def test_what_was_deleted_comes_back(console: Page, bucket: str, s3: Any) -> Non
     ):
         s3.put_object(Bucket=bucket, Key=key, Body=body)
     console.goto(f"/buckets/{bucket}")
-    console.get_by_label("Select all that are shown").check()
+    console.get_by_label("Select all loaded objects").check()
     expect(console.get_by_text("2 selected, 6 B")).to_be_visible()
     console.get_by_role("button", name="Delete", exact=True).click()
     console.get_by_role("dialog").get_by_role("button", name="Delete").click()
-    expect(console.get_by_text("Nothing is here yet", exact=False)).to_be_visible()
+    expect(console.get_by_text("No objects. Drop files", exact=False)).to_be_visible()
     assert "Contents" not in s3.list_objects_v2(Bucket=bucket)
     console.get_by_label("Show deleted").check()
     console.get_by_role("button", name="Restore a.txt").click()
@@ -186,7 +186,7 @@ def test_names_stay_text_on_the_page_in_downloads_and_in_archives(
     with console.expect_download() as download:
         console.get_by_role("link", name=f"Download {ODD[4]}").click()
     assert download.value.suggested_filename == ODD[4]
-    console.get_by_label("Select all that are shown").check()
+    console.get_by_label("Select all loaded objects").check()
     with console.expect_download() as download:
         console.locator("#chosen").get_by_role("button", name="Download").click()
     assert download.value.suggested_filename == "odd.zip"
@@ -201,14 +201,14 @@ def test_folders_are_made_and_searched_and_files_are_looked_at(
     s3.put_object(Bucket=bucket, Key="harbour.png", Body=PICTURE, ContentType="image/png")
     s3.put_object(Bucket=bucket, Key="terms.pdf", Body=b"%PDF-1.4", ContentType="application/pdf")
     console.goto(f"/buckets/{bucket}")
-    console.get_by_role("button", name="New folder").click()
+    console.get_by_role("button", name="Create folder").click()
     console.get_by_role("dialog").get_by_label("Name").fill("2026")
     console.get_by_role("dialog").get_by_role("button", name="Create").click()
     console.wait_for_url("**prefix=2026**")
     console.get_by_role("link", name=bucket, exact=True).click()
     expect(row(console, "2026/")).to_be_visible()
-    console.get_by_label("Names that begin with").fill("har")
-    console.get_by_label("Names that begin with").press("Enter")
+    console.get_by_label("Find objects by prefix").fill("har")
+    console.get_by_label("Find objects by prefix").press("Enter")
     expect(row(console, "2026/")).to_be_hidden()
     console.get_by_role("link", name="harbour.png", exact=True).click()
     picture = console.get_by_alt_text("Preview of harbour.png")
@@ -226,24 +226,24 @@ def test_an_object_is_described_and_shared(
     expect(panel.get_by_label("Preview of notes.txt")).to_have_text("<b>bold</b>")
     panel.get_by_text("Tags", exact=True).click()
     panel.get_by_role("button", name="Add a tag").click()
-    panel.get_by_label("Name of the tag").fill("project")
+    panel.get_by_label("Key of the tag").fill("project")
     panel.get_by_label("Value of the tag").fill("größe & <more>")
     panel.get_by_role("button", name="Save").click()
-    expect(console.get_by_text("Tags stored")).to_be_visible()
+    expect(console.get_by_text("Tags saved")).to_be_visible()
     tags = s3.get_object_tagging(Bucket=bucket, Key="notes.txt")["TagSet"]
     assert tags == [{"Key": "project", "Value": "größe & <more>"}]
     panel.get_by_text("Metadata", exact=True).click()
-    panel.get_by_role("button", name="Add a value").click()
-    panel.get_by_label("Name of the value").fill("author")
-    panel.get_by_label("Value of the value").fill("Zoë")
+    panel.get_by_role("button", name="Add a metadata entry").click()
+    panel.get_by_label("Key of the metadata entry").fill("author")
+    panel.get_by_label("Value of the metadata entry").fill("Zoë")
     panel.get_by_role("button", name="Save").click()
-    expect(console.get_by_text("Metadata stored")).to_be_visible()
+    expect(console.get_by_text("Metadata saved")).to_be_visible()
     panel.get_by_text("Metadata", exact=True).click()
-    expect(panel.get_by_label("Value of the value")).to_have_value("Zoë")
+    expect(panel.get_by_label("Value of the metadata entry")).to_have_value("Zoë")
     panel.get_by_role("button", name="Share").click()
     dialog = console.get_by_role("dialog", name="Share notes.txt")
-    dialog.get_by_role("button", name="Make a link").click()
-    link = dialog.get_by_label("Link", exact=True).input_value()
+    dialog.get_by_role("button", name="Create presigned URL").click()
+    link = dialog.get_by_label("Presigned URL", exact=True).input_value()
     stranger = console.context.browser.new_context()  # type: ignore[union-attr]
     assert stranger.request.get(link).text() == "<b>bold</b>"
     stranger.close()
@@ -295,11 +295,11 @@ def test_everybody_can_use_the_pages(
     page = visit(width=width, dark=is_dark)
     for path in ("", f"/{bucket}", f"/{bucket}/settings", f"/{bucket}/settings?view=access"):
         page.goto(f"/buckets{path}")
-        expect(page.get_by_text("Reading…")).to_have_count(0)
+        expect(page.get_by_text("Loading…")).to_have_count(0)
         check_access(page)
     page.goto(f"/buckets/{bucket}")
     page.keyboard.press("Tab")
-    expect(page.get_by_text("Skip to the content")).to_be_focused()
+    expect(page.get_by_text("Skip to content")).to_be_focused()
     if width == 360:
         page.get_by_role("button", name="Menu").click()
     expect(page.get_by_role("link", name="Buckets").first).to_be_visible()

@@ -98,15 +98,15 @@ def _logging(found: Any) -> list[Any]:
 
 # By the title of the card, in an order in which they can be stored. The values include what no field shows.
 CASES = {
-    "Versions": Case(
+    "Versioning": Case(
         "bucket_versioning", {"VersioningConfiguration": {"Status": "Enabled"}},
         lambda found: [found.get("Status", "")]),
-    "Object lock": Case(
+    "Object Lock": Case(
         "object_lock_configuration",
         {"ObjectLockConfiguration": {
             "ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "GOVERNANCE", "Years": 3}}}},
         _lock, ("Default retention period", "4", "3"), absent=[""]),
-    "Encryption": Case(
+    "Default encryption": Case(
         "bucket_encryption",
         {"ServerSideEncryptionConfiguration": {"Rules": [{
             "ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "vault/unlisted"},
@@ -119,41 +119,41 @@ CASES = {
     "Tags": Case(
         "bucket_tagging", {"Tagging": {"TagSet": [{"Key": "team", "Value": " größe "}]}},
         lambda found: [text for tag in found["TagSet"] for text in (tag["Key"], tag["Value"])],
-        ("Name", "group", "team")),
-    "Policy": Case(
+        ("Key", "group", "team")),
+    "Bucket policy": Case(
         "bucket_policy",
         {"Policy": policy(allow("s3:GetObject", f"arn:aws:s3:::{BUCKET}/*", Principal="*"))},
         lambda found: ["", json.dumps(json.loads(found["Policy"]), indent=2)], absent=["", ""]),
-    "Public access": Case(
+    "Block Public Access": Case(
         "public_access_block", {"PublicAccessBlockConfiguration": {"IgnorePublicAcls": True}},
         lambda found: [str(found["PublicAccessBlockConfiguration"].get(name, False)).lower() for name in BLOCKS],
         absent=["false"] * 4),
-    "Other web sites": Case(
+    "CORS": Case(
         "bucket_cors",
         {"CORSConfiguration": {"CORSRules": [{
             "ID": "shop", "AllowedOrigins": ["https://shop.example.com"], "AllowedMethods": ["GET", "PUT"],
             "MaxAgeSeconds": 600}]}},
-        _cors, ("Remembered for seconds", "900", "600")),
-    "Lifecycle": Case(
+        _cors, ("Max age", "900", "600")),
+    "Lifecycle rules": Case(
         "bucket_lifecycle_configuration",
         {"TransitionDefaultMinimumObjectSize": "varies_by_storage_class",
          "LifecycleConfiguration": {"Rules": [
              {"ID": "old", "Status": "Enabled", "Filter": {"Prefix": "tmp "}, "Expiration": {"Days": 30}}]}},
-        _lifecycle, ("Delete after days", "45", "30"), confirm="Save rules"),
-    "Events": Case(
+        _lifecycle, ("Expire current versions after", "45", "30"), confirm="Save rules"),
+    "Event notifications": Case(
         "bucket_notification_configuration",
         {"NotificationConfiguration": {"QueueConfigurations": [{
             "Id": "puts", "QueueArn": "arn:aws:sqs:us-east-1:000000000000:audit", "Events": ["s3:ObjectCreated:Put"],
             "Filter": {"Key": {"FilterRules": [{"Name": "prefix", "Value": "in/"}]}}}]}},
-        _events, ("Keys that begin with", "out/", "in/")),
-    "Replication": Case(
+        _events, ("Prefix", "out/", "in/")),
+    "Replication rules": Case(
         "bucket_replication",
         {"ReplicationConfiguration": {"Role": "none", "Rules": [{
             "ID": "all", "Priority": 7, "Status": "Disabled", "Filter": {"Prefix": "in/"},
             "DeleteMarkerReplication": {"Status": "Disabled"},
             "Destination": {"Bucket": "arn:aws:s3:backup::photos"}}]}},
-        _replication, ("Keys that begin with", "out/", "in/")),
-    "Web site": Case(
+        _replication, ("Prefix", "out/", "in/")),
+    "Website": Case(
         "bucket_website",
         {"WebsiteConfiguration": {"IndexDocument": {"Suffix": "home.html"}, "ErrorDocument": {"Key": "404.html"}}},
         lambda found: ["Enabled", found["IndexDocument"]["Suffix"], found["ErrorDocument"]["Key"]],
@@ -214,9 +214,9 @@ def cards(page: Page) -> Iterator[tuple[str, Locator]]:
     tabs.first.wait_for()
     for tab in tabs.all():
         tab.click()
-        expect(page.get_by_text("Reading…")).to_have_count(0)
+        expect(page.get_by_text("Loading…")).to_have_count(0)
         for title in page.locator("#settings h2").all_inner_texts():
-            if title != "Delete":
+            if title != "Delete bucket":
                 yield title, page.get_by_role("region", name=title, exact=True)
 
 
@@ -272,7 +272,7 @@ def test_every_form_shows_the_stored_state_and_saves_only_edits(console: Page, a
             label, new, old = case.edit
             before = json.dumps(api.get(case.api))
             enter(card, label, new)
-            save(card, "Stored", case.confirm)
+            save(card, "Saved", case.confirm)
             assert before.count(old) == 1
             assert api.get(case.api) == json.loads(before.replace(old, new)), title
 
@@ -292,34 +292,34 @@ def test_what_a_form_cannot_show_opens_as_a_document(console: Page, api: Api) ->
     logs = {"TargetBucket": LOGS, "TargetPrefix": "a/", "TargetObjectKeyFormat": {"PartitionedPrefix": {}}}  # fmt: skip
     api.put("bucket_logging", {"BucketLoggingStatus": {"LoggingEnabled": logs}})
     card = card_of(console, "Access logs", "site")
-    document = card.get_by_label("Document: Access logs")
+    document = card.get_by_label("XML: Access logs")
     save(card, "No changes to save")
     document.fill(document.input_value().replace("a/", "b/"))
-    save(card, "Stored")
+    save(card, "Saved")
     assert api.get("bucket_logging") == {"LoggingEnabled": logs | {"TargetPrefix": "b/"}}
 
 
 def test_a_change_by_someone_else_is_not_overwritten(console: Page, api: Api) -> None:
-    card = card_of(console, "Public access", "access")
+    card = card_of(console, "Block Public Access", "access")
     enter(card, "Block public access granted through new ACLs", "true")
-    api.put("public_access_block", CASES["Public access"].stored)
+    api.put("public_access_block", CASES["Block Public Access"].stored)
     save(card, "changed elsewhere")
-    assert api.get("public_access_block") == CASES["Public access"].stored
+    assert api.get("public_access_block") == CASES["Block Public Access"].stored
 
 
 def test_object_lock_is_enabled_only_after_a_confirmation(console: Page, api: Api) -> None:
-    api.put("bucket_versioning", CASES["Versions"].stored)
-    card = card_of(console, "Object lock")
+    api.put("bucket_versioning", CASES["Versioning"].stored)
+    card = card_of(console, "Object Lock")
     enter(card, "Object Lock", "Enabled")
     save(card, confirm="Cancel")
     expect(card.get_by_role("button", name="Save")).to_be_enabled()
     assert api.get("object_lock_configuration") is None
-    save(card, "Stored", confirm="Enable Object Lock")
+    save(card, "Saved", confirm="Enable Object Lock")
     assert api.get("object_lock_configuration") is not None
 
 
 def test_a_mistyped_master_key_is_refused(console: Page, api: Api) -> None:
-    card = card_of(console, "Encryption")
+    card = card_of(console, "Default encryption")
     enter(card, "Encryption type", "aws:kms")
     enter(card, "Master key", "Enter a key name…")
     enter(card, "Key name", "typo")
@@ -328,12 +328,12 @@ def test_a_mistyped_master_key_is_refused(console: Page, api: Api) -> None:
 
 
 def test_a_rule_with_a_name_that_exists_is_refused(console: Page, api: Api) -> None:
-    api.put("bucket_lifecycle_configuration", CASES["Lifecycle"].stored)
+    api.put("bucket_lifecycle_configuration", CASES["Lifecycle rules"].stored)
     before = api.get("bucket_lifecycle_configuration")
-    card = card_of(console, "Lifecycle", "lifecycle")
+    card = card_of(console, "Lifecycle rules", "lifecycle")
     card.get_by_role("button", name="Add a rule").click()
-    enter(card.locator("fieldset").last, "Name of the rule", "old")
-    enter(card.locator("fieldset").last, "End unfinished uploads", "7")
+    enter(card.locator("fieldset").last, "Rule name", "old")
+    enter(card.locator("fieldset").last, "Delete incomplete multipart uploads", "7")
     save(card, "Rule ID must be unique")
     assert api.get("bucket_lifecycle_configuration") == before
 
@@ -341,6 +341,6 @@ def test_a_rule_with_a_name_that_exists_is_refused(console: Page, api: Api) -> N
 def test_a_quota_is_shown_as_it_was_typed(console: Page, api: Api) -> None:
     card = card_of(console, "Quota")
     enter(card, "Size limit", "0.001")
-    save(card, "Stored")
+    save(card, "Saved")
     assert api.get("quota")["size_bytes"] == round(GIB / 1000)
     expect(card_of(console, "Quota").get_by_label("Size limit (GiB)")).to_have_value("0.001")

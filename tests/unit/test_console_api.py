@@ -549,7 +549,11 @@ async def test_the_unforeseen_is_500_without_a_trace(console: Console) -> None:
     for path in ("/api/cluster", "/cluster"):
         answer = await client.get(path)
         assert answer.status_code == 500 and "secret detail" not in answer.text
-    logged = [each for each in console.logged if each["event"] == "unexpected"]
+    logged = [
+        each
+        for each in console.logged
+        if each["event"] == "console request raised unexpected error"
+    ]
     assert len(logged) == 2 and logged[0]["level"] == "error"
 
 
@@ -608,7 +612,7 @@ async def test_every_page_is_clean_and_loads_only_from_here(console: Console) ->
 
 async def test_the_lock_page_releases_what_it_names(console: Console) -> None:
     client = await console.logged_in()
-    assert "Nothing is locked" in (await client.get("/locks")).text
+    assert "No locks are held" in (await client.get("/locks")).text
     resource = """object:b/it's "a" <b>&c"""
     console.view.held[resource] = models.Lock(
         resource=resource, holder="node2:9002", age_s=3.5, waiters=2
@@ -646,11 +650,11 @@ async def test_the_cluster_page_names_what_is_dark(console: Console) -> None:
     text = (await client.get("/cluster/part")).text
     assert "<html" not in text
     for said in (
-        "node4:9002 has been dark for 3 min",
+        "node4:9002 has been offline for 3 min",
         "node2:9002/data/disk2 is hung",
         "1,234",
         "all open",
-        "what is said of the drives of node4:9002 is 3 min old",
+        "the drive status of node4:9002 is 3 min old",
     ):
         assert said in text
     assert text.count('class="drive lost"') == 5
@@ -712,19 +716,19 @@ async def test_the_page_shows_the_census_by_set_and_the_drives_that_are_filled(
     console: Console,
 ) -> None:
     client = await console.logged_in()
-    assert "No census has been taken" in (await client.get("/cluster/part")).text
+    assert "No redundancy scan has run" in (await client.get("/cluster/part")).text
     fill = models.DriveRebuild(
         node="node2:9002", path="/d1", keys=5, expected=9, rate_per_s=2.0, eta_s=2.0
     )
-    repair = models.Repair(fills=(fill,), census=console.view.own_census(), paused=True)
+    repair = models.Repair(fills=(fill,), census=console.view.scan_progress(), paused=True)
     console.view.facts = console.view.facts.model_copy(update={"repair": repair})
     text = " ".join((await client.get("/cluster/part")).text.split())
     for row in (
-        '<td>16 / 16</td><td class="number">2</td><td>whole</td>',
-        '<td>12 / 16</td><td class="number warn">1</td><td>may lose 4 more</td>',
-        '<td>7 / 16</td><td class="number bad">1</td><td>cannot be read now</td>',
-        "Filling node2:9002/d1: 5 of 9 keys at the most, 2 a second, about 2 s left.",
-        "not every object is whole",
+        '<td>16 / 16</td><td class="number">2</td><td>healthy</td>',
+        '<td>12 / 16</td><td class="number warn">1</td><td>degraded, spare shards: 4</td>',
+        '<td>7 / 16</td><td class="number bad">1</td><td>unreadable</td>',
+        "Rebuilding node2:9002/d1: 5 of at most 9 keys, 2 keys/s, about 2 s left.",
+        "some objects are degraded",
         "Resume repair",
     ):
         assert row in text, row
@@ -797,5 +801,7 @@ async def test_pools_are_changed_by_the_api_and_shown_on_the_page(console: Conso
     client = await console.logged_in()
     text = " ".join((await client.get("/cluster/part")).text.split())
     assert (
-        "1,234 moved (" in text and "at most 10 keys left" in text and "holdfast pool add" in text
+        "1,234 objects moved (" in text
+        and "at most 10 keys left" in text
+        and "holdfast pool add" in text
     )

@@ -221,7 +221,7 @@ async def test_policies_are_read_by_who_may_read_them(console: Console) -> None:
     page = await client.get("/policies")
     assert page.status_code == 200 and "for-clerk" in page.text
     text = (await client.get("/policies/edit?name=for-clerk")).text
-    assert "for who may read policies" in text and "iam:ListUsers" not in text
+    assert "permission to view this policy" in text and "iam:ListUsers" not in text
     page = await client.get("/users")
     listed = (await client.get(ADMIN_V1 + "/policies")).json()["policies"]
     assert {each["document"] for each in listed} == {None}

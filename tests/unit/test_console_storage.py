@@ -199,7 +199,7 @@ async def test_a_session_of_temporary_credentials_works_and_signs(console: Conso
     found = await identity.sessions.credential(
         session.access_key_id, token, deadline=console.identities.by(5)
     )
-    cookie, csrf, _ = console.app.access.begin(found.caller, session.secret, token)
+    cookie, csrf, _ = console.app.access.start_session(found.caller, session.secret, token)
     client = console.client()
     client.cookies.set("holdfast_session", cookie)
     client.headers["X-CSRF-Token"] = csrf

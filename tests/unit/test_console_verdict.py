@@ -13,7 +13,7 @@ def test_a_healthy_cluster_says_so_and_how_much_may_go() -> None:
     verdict = summarize(healthy())
     assert (verdict.level, verdict.problems) == (Level.GOOD, ())
     assert verdict.tolerance == (
-        "reads survive 2 more nodes (8 drives); writes survive 1 more node (7 drives)"
+        "reads tolerate 2 node failures (8 drives); writes tolerate 1 node failure (7 drives)"
     )
 
 
@@ -21,11 +21,11 @@ def test_a_dark_node_a_hung_drive_and_the_repair_are_named() -> None:
     verdict = summarize(one_dark())
     assert verdict.level is Level.DEGRADED
     assert verdict.problems == (
-        "node4:9002 has been dark for 3 min",
+        "node4:9002 has been offline for 3 min",
         "node2:9002/data/disk2 is hung",
-        "1,234 objects being repaired, done in about 31 s",
+        "1,234 objects being repaired, about 31 s left",
     )
-    assert verdict.tolerance == "reads survive 3 more drives; writes survive 2 more drives"
+    assert verdict.tolerance == "reads tolerate 3 drive failures; writes tolerate 2 drive failures"
 
 
 def test_refused_writes_and_missing_reads_are_bad() -> None:
@@ -36,14 +36,14 @@ def test_refused_writes_and_missing_reads_are_bad() -> None:
     )
     facts = healthy().model_copy(update={"write_ready": False, "sets": (lost,)})
     verdict = summarize(facts)
-    assert (verdict.level, verdict.headline) == (Level.BAD, "Reads work, writes are refused")
-    assert verdict.tolerance == "reads survive no further loss; writes lack 1 drive"
+    assert (verdict.level, verdict.headline) == (Level.BAD, "Read-only: writes are rejected")
+    assert verdict.tolerance == "reads tolerate no further failure; writes need 1 more drive"
     waiting = healthy().model_copy(
         update={"ready": False, "write_ready": False, "sets": (), "notices": ("waits for node2",)}
     )
     verdict = summarize(waiting)
     assert verdict.headline.startswith("Not ready") and verdict.problems == ("waits for node2",)
-    assert "nothing is known" in verdict.tolerance
+    assert "not available yet" in verdict.tolerance
 
 
 def test_relaxed_durability_is_never_healthy() -> None:
@@ -54,11 +54,11 @@ def test_relaxed_durability_is_never_healthy() -> None:
 @pytest.mark.parametrize(
     ("nodes", "said"),
     [
-        ((node(2, state="suspect", since_s=2.2),), "node2:9002 has been silent for 2 s"),
-        ((node(2, state="unknown", since_s=None),), "node2:9002 has not been heard of yet"),
+        ((node(2, state="suspect", since_s=2.2),), "node2:9002 has been unresponsive for 2 s"),
+        ((node(2, state="unknown", since_s=None),), "node2:9002 has not sent a heartbeat yet"),
         (
             (node(2, breakers={"fast": "open", "bulk": "half-open", "lock": "closed"}),),
-            "breakers to node2:9002 are not closed: bulk, fast",
+            "circuit breakers to node2:9002 are not closed: bulk, fast",
         ),
         ((node(1, drives=(drive(0, state="corrupt"),)),), "node1:9002/data/disk1 is corrupt"),
     ],
@@ -71,9 +71,9 @@ def test_each_trouble_has_its_line(nodes: tuple[models.Node, ...], said: str) ->
     ("repair", "said"),
     [
         (models.Repair(queue=1), "1 object being repaired"),
-        (models.Repair(queue=2, paused=True), "2 objects wait for repair, which is paused"),
+        (models.Repair(queue=2, paused=True), "repair is paused with 2 objects queued"),
         (models.Repair(paused=True), "repair is paused"),
-        (models.Repair(undecided=3, undecided_oldest_s=60), "3 writes undecided"),
+        (models.Repair(undecided=3, undecided_oldest_s=60), "3 writes in doubt"),
     ],
 )
 def test_repair_has_its_line(repair: models.Repair, said: str) -> None:

@@ -39,8 +39,8 @@ async def visible_buckets(
     """Returns the buckets visible to the requester, with details for those that they may list."""
     deadline = deadline_of(request)
     found = await services.data.buckets(request.scope, requester.caller, deadline=deadline)
-    looked_into = await with_usage(services, [info for info, looks in found if looks], deadline)
-    known = {bucket.name: bucket for bucket in looked_into}
+    detailed = await with_usage(services, [info for info, may_read in found if may_read], deadline)
+    known = {bucket.name: bucket for bucket in detailed}
     names = (models.Bucket(name=b.name, created_s=b.created_s, owner="") for b, _ in found)
     return models.Buckets(buckets=tuple(known.get(each.name, each) for each in names))
 
@@ -93,7 +93,7 @@ def add_bucket_routes(router: APIRouter, services: Services, access: AccessContr
         return (await with_usage(services, [changed], deadline))[0]
 
     @router.post("/buckets/import", dependencies=[Depends(access.admin("ListBuckets"))])
-    async def take_in(
+    async def import_archive(
         request: Request, dry_run: bool = False, partial: bool = False, all_locked: bool = False
     ) -> models.ImportResult:
         """Creates or updates buckets with the settings in a MinIO export archive (the body).

@@ -246,7 +246,7 @@ def _add_policies(router: APIRouter, access: AccessControl) -> None:
 # ---- import from MinIO and RustFS -------------------------------------------------------------------
 def _add_import(router: APIRouter, access: AccessControl) -> None:
     @router.post("/identities/import")
-    async def take_in(
+    async def import_archive(
         request: Request, root: str = "", dry_run: bool = False, partial: bool = False
     ) -> models.ImportResult:
         """Imports the identities in a MinIO or RustFS export archive (the body) atomically.

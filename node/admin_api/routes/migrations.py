@@ -11,17 +11,17 @@ from node.admin_api.services import Services, deadline_of
 
 
 def add_migration_routes(router: APIRouter, services: Services, access: AccessControl) -> None:
-    looks, starts = access.admin("GetMigration"), access.admin("StartMigration")
+    may_read, starts = access.admin("GetMigration"), access.admin("StartMigration")
 
-    @router.get("/migrations", dependencies=[Depends(looks)])
-    async def every(request: Request) -> models.Migrations:
+    @router.get("/migrations", dependencies=[Depends(may_read)])
+    async def list_all(request: Request) -> models.Migrations:
         """Lists all migrations with their progress."""
         return models.Migrations(
             migrations=await services.migrations.migrations(deadline=deadline_of(request))
         )
 
     @router.get("/migrations/sources/{target}", dependencies=[Depends(starts)])
-    async def there(target: str) -> models.MigrationSources:
+    async def sources(target: str) -> models.MigrationSources:
         """Lists the buckets at a configured remote target."""
         return models.MigrationSources(buckets=await services.migrations.source_buckets(target))
 
@@ -41,7 +41,7 @@ def add_migration_routes(router: APIRouter, services: Services, access: AccessCo
             request.scope, requester.caller, wanted, deadline=deadline_of(request)
         )
 
-    @router.get("/migrations/{bucket}", dependencies=[Depends(looks)])
+    @router.get("/migrations/{bucket}", dependencies=[Depends(may_read)])
     async def one(request: Request, bucket: str) -> models.Migration:
         """Returns a migration's progress and the results of its last tasks."""
         return await services.migrations.migration(bucket, deadline=deadline_of(request))
@@ -52,7 +52,7 @@ def add_migration_routes(router: APIRouter, services: Services, access: AccessCo
         return await services.migrations.pause(bucket, wanted.paused, deadline=deadline_of(request))
 
     @router.post("/migrations/{bucket}/tasks/{task}", dependencies=[Depends(starts)])
-    async def ask(
+    async def start_task(
         request: Request, bucket: str, task: str, wanted: MigrationTask | None = None
     ) -> models.Migration:
         """Starts a task without waiting for it: copy, switch, verify, content, repair or back."""

@@ -146,12 +146,12 @@ def _add_repair(router: APIRouter, services: Services, access: AccessControl) ->
     @router.post("/heal/census", dependencies=[Depends(access.admin("StartCensus"))])
     async def start_census() -> models.RedundancyScan:
         """Starts a redundancy scan in the background on this node and returns the previous result."""
-        return view.start_census()
+        return view.start_scan()
 
     @router.get("/heal/census/progress", dependencies=[Depends(access.admin("GetCensus"))])
     async def progress() -> models.RedundancyScan:
         """Returns the progress of this node's redundancy scan and its last result."""
-        return view.own_census()
+        return view.scan_progress()
 
     @router.post("/heal/scrub", dependencies=[Depends(access.admin("StartScrub"))])
     async def start_scrub(request: Request) -> models.Scrub:
@@ -268,15 +268,15 @@ def _add_nodes(router: APIRouter, services: Services, access: AccessControl) -> 
     )
     async def restart(request: Request, wanted: models.NodeToStop) -> models.NodeReadiness:
         """Restarts a node gracefully. It has restarted when its incarnation differs from the one returned."""
-        return await view.end_node(
-            wanted.node, anew=True, force=wanted.force, deadline=deadline_of(request)
+        return await view.stop_node(
+            wanted.node, restart=True, force=wanted.force, deadline=deadline_of(request)
         )
 
     @router.post("/nodes/stop", status_code=202, dependencies=[Depends(access.admin("StopNode"))])
     async def stop(request: Request, wanted: models.NodeToStop) -> models.NodeReadiness:
         """Stops a node gracefully, as SIGTERM does, with exit code 0."""
-        return await view.end_node(
-            wanted.node, anew=False, force=wanted.force, deadline=deadline_of(request)
+        return await view.stop_node(
+            wanted.node, restart=False, force=wanted.force, deadline=deadline_of(request)
         )
 
     @router.post("/nodes/replace", dependencies=[Depends(access.admin("ReplaceNode"))])
