@@ -143,12 +143,12 @@ class ReadThrough(ObjectStore):
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
-        async def ask() -> Record:
+        async def attempt() -> Record:
             return await self.cases.reads.head(
                 bucket, key, version=version, conditions=conditions, deadline=deadline
             )
 
-        async def pass_on(wanted: FetchRequest) -> Record:
+        async def stream(wanted: FetchRequest) -> Record:
             record = self._as_copied(wanted, await wanted.source.describe(wanted.one))
             check_read(record, conditions)
             return record
@@ -179,7 +179,7 @@ class ReadThrough(ObjectStore):
             deadline=deadline,
         )
 
-        async def pass_on(wanted: FetchRequest) -> ObjectReader:
+        async def stream(wanted: FetchRequest) -> ObjectReader:
             self._fetcher.begin(bucket, wanted)
             reading = await wanted.source.open(wanted.one)
             reading.record = self._as_copied(wanted, reading.record)

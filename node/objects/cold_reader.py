@@ -19,7 +19,7 @@ _SUM_BYTES = 8
 class ColdData(Protocol):
     """Fetches bytes [start, end) from a cold storage location, or raises Unavailable."""
 
-    async def __call__(self, location: ColdLocation, start: int, end: int) -> bytes: ...
+    async def __call__(self, location: ColdLocation, start: int, end: int, /) -> bytes: ...
 
 
 class ColdObjectReader:

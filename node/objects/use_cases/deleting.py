@@ -190,7 +190,7 @@ class Deletes:
     ) -> Record | None:
         lock = self.object_lock
 
-        async def judge(record: Record, current: bool) -> None:
+        async def check(record: Record, current: bool) -> None:
             if not still(record, current):
                 raise PreconditionFailed()
             await lock.check_delete(
