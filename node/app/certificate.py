@@ -14,10 +14,10 @@ from node.runtime.ports import Clock
 from node.runtime.tls import Certificates
 from node.runtime.tls_diagnosis import fault_between, own_fault
 
-LOOK_S = 5.0  # how often a node looks whether a certificate keeps it from its peers
+CHECK_INTERVAL_S = 5.0  # how often a node looks whether a certificate keeps it from its peers
 
 
-class Trust:
+class CertificateMonitor:
     """`faults`: a sentence for each node, this one among them, whose links fail for a certificate."""
 
     def __init__(
@@ -50,8 +50,8 @@ class Trust:
                 await self._renew()
             if self._certificates.for_peers and self._peers.peers:
                 with contextlib.suppress(OSError):  # TLS fails for no fault that has a name
-                    await self._judge()
-            await self._clock.sleep(LOOK_S)
+                    await self._diagnose()
+            await self._clock.sleep(CHECK_INTERVAL_S)
 
     async def _renew(self) -> None:
         """A certificate whose file changed comes into use; its end is on the metrics page."""
@@ -65,7 +65,7 @@ class Trust:
             self._log.warning("peers are not shown the renewed certificate yet", reason=str(error))
         self._metrics.process.certificate(self._certificates.material.expires_s)
 
-    async def _judge(self) -> None:
+    async def _diagnose(self) -> None:
         """This node's own certificate, and the way to each peer that is not linked."""
         mine, found = self._certificates, {}
         host = self._me.rpartition(":")[0].strip("[]")

@@ -15,16 +15,16 @@ from functools import partial
 from importlib.metadata import version
 
 from erasure.codec import backend_name
-from node.app.audited import Audited, Lines, make_log
+from node.app.audit import AuditMiddleware, AuditSink, build_audit_log
 from node.app.builders.apis import build_console, build_minio_admin, build_s3
-from node.app.certificate import Trust
+from node.app.certificate import CertificateMonitor
 from node.app.engine import Engine
 from node.app.jobs import jobs
-from node.app.machine import App, Machine, WebServer, of_this_system
+from node.app.machine import App, Machine, WebServer, system_machine
 from node.app.peer_sync import sync_with_peers
-from node.app.workers.overheard import Overheard
-from node.app.workers.supervisor import NOBODY, Crew
-from node.app.workers.workplace import Workplace
+from node.app.workers.environment import WorkerEnvironment
+from node.app.workers.heartbeats import ForwardingHeartbeats
+from node.app.workers.supervisor import NO_REVISION, Supervisor
 from node.cluster.bootstrap import Bootstrap
 from node.cluster.drive_access import ClusterDriveAccess, Handshake
 from node.cluster.membership import Membership, Status
@@ -78,7 +78,7 @@ _ENGINE_METHODS = (
     Method.BUCKET,
 )
 
-_CALM = frozenset({DriveState.ONLINE, DriveState.STARTING, DriveState.UNFORMATTED})
+_NORMAL_STATES = frozenset({DriveState.ONLINE, DriveState.STARTING, DriveState.UNFORMATTED})
 
 
 class NotReady(Unavailable):
@@ -105,19 +105,19 @@ class Node:
         *,
         above: int = 0,
         ending: ShutdownRequest | None = None,
-        workplace: Callable[[Sequence[DriveService]], Workplace] | None = None,
+        environment: Callable[[Sequence[DriveService]], WorkerEnvironment] | None = None,
         incarnation: int | None = None,
         number: int = 0,
     ) -> None:
         """`above`: an incarnation that peers know this node by; this one is later, whatever the clock says.
 
-        `ending`: of its process, which operators may ask the node for. `workplace`: where its workers are at home,
+        `ending`: of its process, which operators may ask the node for. `environment`: where its workers are at home,
         by its drives.
         `incarnation`, `number`: of a process that is such a worker (node.app.worker).
         """
         self.settings = settings
         self.ending = ending or ShutdownRequest()
-        self.machine = machine = machine or of_this_system(settings.tls)
+        self.machine = machine = machine or system_machine(settings.tls)
         self.clock = machine.clock
         self.rng = machine.rng
         self.cpu = machine.cpu
@@ -145,7 +145,7 @@ class Node:
             relaxed=settings.durability == "relaxed",
             direct_io=settings.direct_io,
             reserve=settings.drive_reserve,
-            shared=workplace is not None,
+            shared=environment is not None,
         )
         services = [machine.drive(path, self.arena, drives) for path in settings.local_paths]
         self.gate = DriveGate(
@@ -155,19 +155,21 @@ class Node:
             self.metrics.drives,
             max(1, DRIVE_BULK_GROUPS // settings.workers) if number else DRIVE_BULK_GROUPS,
         )
-        self.crew: Crew | None = None
+        self.supervisor: Supervisor | None = None
         self.epochs = EpochCache()
-        self.tell_of_bucket: Callable[[bytes, float], Awaitable[object]] | None = None
-        self.tell_of_identities: Callable[[bytes, float], Awaitable[object]] | None = None
-        pulse: HeartbeatSender = machine.pulse
-        if workplace is not None:
-            self.crew = crew = Crew(self, workplace(services), self.memory.arena_bytes)
-            self.epochs = crew.epochs
-            self.tell_of_bucket = crew.tell_of_bucket
-            self.tell_of_identities = crew.tell_of_identities
-            pulse = Overheard(pulse, crew.heard)
+        self.notify_bucket_change: Callable[[bytes, float], Awaitable[object]] | None = None
+        self.notify_identity_change: Callable[[bytes, float], Awaitable[object]] | None = None
+        heartbeats: HeartbeatSender = machine.heartbeats
+        if environment is not None:
+            self.supervisor = supervisor = Supervisor(
+                self, environment(services), self.memory.arena_bytes
+            )
+            self.epochs = supervisor.epochs
+            self.notify_bucket_change = supervisor.notify_bucket_change
+            self.notify_identity_change = supervisor.notify_identity_change
+            heartbeats = ForwardingHeartbeats(heartbeats, supervisor.on_heartbeat)
         self.metrics.process.memory(self._used_bytes, settings.memory_limit_bytes)
-        self.metrics.process.workers_serving(int(self.crew is None))
+        self.metrics.process.workers_serving(int(self.supervisor is None))
         self.peers = Peers(
             me=me,
             peers=others,
@@ -181,7 +183,7 @@ class Node:
         self.membership = Membership(
             me=me,
             peers=others,
-            pulse=pulse,
+            heartbeats=heartbeats,
             links=self.peers,
             clock=self.clock,
             observer=self.metrics.guard,
@@ -189,7 +191,7 @@ class Node:
         )
         self.guard.ask_before_opening(lambda target: self.membership.may_open(target, self.guard))
         self.drives = ClusterDriveAccess(settings.node, self.gate, self.peers)
-        self.forming = Bootstrap(
+        self.bootstrap = Bootstrap(
             settings=settings,
             access=self.drives,
             clock=self.clock,
@@ -200,7 +202,7 @@ class Node:
         self.handshake = Handshake(
             settings.node,
             self.gate,
-            self.forming,
+            self.bootstrap,
             lambda: self.engine.rollback_check if self.engine else None,
         )
         self.inbound = Inbound(
@@ -225,12 +227,12 @@ class Node:
         self.s3 = self._s3_app()
         self.console = LazyConsole(self.make_console, self.cpu)
         self.audit = self._audit_log()
-        on_beat = self.membership.receive if self.crew is None else self._on_beat
+        on_beat = self.membership.receive if self.supervisor is None else self._on_heartbeat
         self.peer_server = machine.peer_server(self.inbound.accept, on_beat)
-        self.trust = (
+        self.certificate_monitor = (
             None
             if machine.certificates is None
-            else Trust(
+            else CertificateMonitor(
                 machine.certificates,
                 settings.node,
                 self.peer_server,
@@ -254,15 +256,15 @@ class Node:
         host, port = self.settings.peer_listen
         try:
             await self.peer_server.start(host, port)
-            if self.crew is None:
+            if self.supervisor is None:
                 await self._listen(self.s3, *self.settings.s3_listen)
             else:
-                await self.crew.listen(*self.settings.s3_listen)
+                await self.supervisor.listen(*self.settings.s3_listen)
             await self._listen(self.console, *self.settings.console_listen)
         except (OSError, RuntimeError) as error:
             raise CannotListen(f"cannot listen: {error}") from error
-        if self.crew is not None:
-            self.crew.start()
+        if self.supervisor is not None:
+            self.supervisor.start()
         self.peers.start()
         self.membership.start()
         self.membership.publish(LEVEL, self.settings.feature_level)
@@ -270,9 +272,9 @@ class Node:
         self._spawn(self._bring_up())
         self._spawn(self._load_console())
         if self.peers.peers:
-            self._spawn(sync_with_peers(self, self.crew))
-        if self.trust is not None:
-            self._spawn(self.trust.run())
+            self._spawn(sync_with_peers(self, self.supervisor))
+        if self.certificate_monitor is not None:
+            self._spawn(self.certificate_monitor.run())
         if self.audit is not None:
             self._spawn(self.audit.run())
 
@@ -281,14 +283,14 @@ class Node:
         await server.start()
         self.servers.append(server)
 
-    def _audit_log(self) -> Lines | None:
-        return make_log(self.settings, self.machine.post, self.clock, self.metrics)
+    def _audit_log(self) -> AuditSink | None:
+        return build_audit_log(self.settings, self.machine.post, self.clock, self.metrics)
 
     def audited(self, app: App) -> App:
         """The same, with a line in the audit log for each request, where there is such a log."""
         if self.audit is None:
             return app
-        return Audited(app, self.audit, self.clock, self.settings)
+        return AuditMiddleware(app, self.audit, self.clock, self.settings)
 
     async def _load_console(self) -> None:
         await self.clock.sleep(CONSOLE_LOAD_S)
@@ -312,12 +314,12 @@ class Node:
         return build_s3(self, self._madmin)
 
     async def _bring_up(self) -> None:
-        cluster = await self.forming.run()
+        cluster = await self.bootstrap.run()
         topology = build_topology(self.settings, cluster)
         self.engine = engine = Engine(self, topology)
         self.guard.requests.took = engine.throttle.client_impact.request_took
         self.inbound.handlers |= self.engine.handlers
-        self.forming.on_change(self._on_format)
+        self.bootstrap.on_change(self._on_format)
         await self.engine.start(partial(jobs, self))
         self.log.info(
             "the node serves",
@@ -331,8 +333,8 @@ class Node:
     async def stop(self) -> None:
         """In-flight requests end or are told; locks are released; bounded."""
         ending = [server.stop(DRAIN_S) for server in self.servers]
-        if self.crew is not None:
-            ending.append(self.crew.stop(DRAIN_S + LAST_WORDS_S))
+        if self.supervisor is not None:
+            ending.append(self.supervisor.stop(DRAIN_S + LAST_WORDS_S))
         await asyncio.gather(*ending)
         for task in self.tasks:
             task.cancel()
@@ -368,30 +370,34 @@ class Node:
     # ---- what it says for its workers, too --------------------------------------------------------
     def _snapshot(self) -> Snapshot:
         found = snapshot(self)
-        if self.crew is None or found.hindrance or not self.crew.awaited:
+        if self.supervisor is None or found.hindrance or not self.supervisor.is_starting:
             return found
         return replace(found, hindrance="its workers are starting")
 
     def _used_bytes(self) -> int:
-        workers = 0 if self.crew is None else self.crew.used_bytes()
+        workers = 0 if self.supervisor is None else self.supervisor.used_bytes()
         return self.machine.memory() + workers
 
     def activity(self) -> tuple[int, int]:
         """Client requests under way at the node, and how many there were since its start."""
         running, begun = self.guard.requests.activity()
-        if self.crew is not None:
-            elsewhere = self.crew.activity()
+        if self.supervisor is not None:
+            elsewhere = self.supervisor.activity()
             return running + elsewhere[0], begun + elsewhere[1]
         return running, begun
 
     def worker_revisions(self) -> tuple[int, int]:
         """The oldest view and placement that requests of workers go by."""
-        return (NOBODY, NOBODY) if self.crew is None else self.crew.goes_by()[1:]
+        return (
+            (NO_REVISION, NO_REVISION)
+            if self.supervisor is None
+            else self.supervisor.oldest_revisions()[1:]
+        )
 
-    def _on_beat(self, beat: bytes) -> bytes:
+    def _on_heartbeat(self, beat: bytes) -> bytes:
         answer = self.membership.receive(beat)
-        assert self.crew is not None
-        self.crew.heard("", beat, 0.0)
+        assert self.supervisor is not None
+        self.supervisor.on_heartbeat("", beat, 0.0)
         return answer
 
     # ---- what forming and peers tell ------------------------------------------------------------
@@ -399,14 +405,14 @@ class Node:
         return await self.cpu.run(self.machine.may_be_taken, path)
 
     def _on_format(self, cluster: Format, drives: tuple[DriveProbe, ...]) -> None:
-        if self.crew is not None:
-            self.crew.shaped(cluster, drives)
+        if self.supervisor is not None:
+            self.supervisor.on_format(cluster, drives)
         if self.engine is not None:
             self.engine.adopt(build_topology(self.settings, cluster), drives)
 
     def on_member(self, peer: str, old: Status, new: Status) -> None:
-        say = self.log.info if new is Status.UP else self.log.warning
-        say("a peer's state changed", peer=peer, before=str(old), now=str(new))
+        log = self.log.info if new is Status.UP else self.log.warning
+        log("a peer's state changed", peer=peer, before=str(old), now=str(new))
         if new is Status.DEAD:
             self.inbound.drop(peer)
         elif new is Status.UP:
@@ -415,8 +421,8 @@ class Node:
     def on_drive(self, drive: LocalDrive) -> None:
         if drive.state is DriveState.UNFORMATTED and self.engine is None:
             return  # whose drives these are is found out now: healthy ones look like this until then
-        say = self.log.warning if drive.state not in _CALM else self.log.info
-        say(
+        log = self.log.warning if drive.state not in _NORMAL_STATES else self.log.info
+        log(
             "a drive's state changed",
             drive=drive.path,
             now=drive.state.name.lower(),
@@ -443,7 +449,7 @@ class Node:
 
     # ---- inbound calls --------------------------------------------------------------------------
     def _handlers(self) -> dict[Method, Handler]:
-        async def forming(context: PeerContext, payload: bytes) -> bytes:
+        async def bootstrap(context: PeerContext, payload: bytes) -> bytes:
             return await self.handshake.handle(context.peer, payload, deadline=context.deadline)
 
         def info(context: PeerContext, payload: bytes) -> bytes:
@@ -456,7 +462,7 @@ class Node:
             raise NotReady("the node is not ready yet")
 
         engine = dict.fromkeys(_ENGINE_METHODS, not_yet)  # until it brings its own
-        return {**engine, Method.FORMING: forming, Method.INFO: info, Method.ADMIN: admin}
+        return {**engine, Method.FORMING: bootstrap, Method.INFO: info, Method.ADMIN: admin}
 
     def _ready(self) -> Engine:
         if self.engine is None:

@@ -66,8 +66,8 @@ from node.s3.authorization.acl import canned_of
 from node.s3.authorization.principals import PrincipalIdBackfill
 from node.s3.authorization.replication_role import ReplicationRole
 
-ACCESS_LOG_LAST_S = 2.0  # for what waits when the node stops
-_ANSWER_S = 0.1  # for an answer to get back in time
+ACCESS_LOG_FLUSH_S = 2.0  # for what waits when the node stops
+_RESPONSE_MARGIN_S = 0.1  # for an answer to get back in time
 
 
 class Engine:
@@ -124,9 +124,9 @@ class Engine:
         )
 
         self.pause = pause = PauseSwitch(path.documents)
-        self.repairs, self.census, self.proof = build_repair(node, path, pause, throttle)
-        self.rebuilder, self.renewer = build_rebuild(node, path, pause, throttle)
-        self.mover = build_rebalancer(node, path, pause, throttle)
+        self.repairs, self.census, self.completion_check = build_repair(node, path, pause, throttle)
+        self.rebuilder, self.rollback_recovery = build_rebuild(node, path, pause, throttle)
+        self.rebalancer = build_rebalancer(node, path, pause, throttle)
         self.resolver = Resolver(cluster, node.gate, path.repairer, node.metrics.repair)
         self.collector = TombstoneCollector(
             cluster,
@@ -159,7 +159,7 @@ class Engine:
             Method.INFO: node.facts.on_info,
             Method.ADMIN: node.facts.on_admin,
             Method.BUCKET: self._on_bucket
-            if node.tell_of_bucket
+            if node.notify_bucket_change
             else self.data_path.buckets.on_changed,
         }
 
@@ -167,14 +167,14 @@ class Engine:
         """Drives are bound, the lock server recovers, identity is read, and then `jobs` run."""
         node = self._node
         self._bind(self.topology)
-        self._begin()
+        self._start_services()
         self.identity = await create_identity(
             node.settings,
             self.topology.cluster_id,
             len(self.topology.lock_servers),
             documents=self.data_path.documents,
             copies=self._copies(),
-            spread=self._spread(),
+            spread=self._broadcaster(),
             guard=node.guard,
             clock=node.clock,
             rng=node.rng,
@@ -204,7 +204,7 @@ class Engine:
             node.peers,
         )
 
-    def _begin(self) -> None:
+    def _start_services(self) -> None:
         """What others wait for as soon as the drives are known."""
 
         async def vouch(_deadline: float) -> None:
@@ -212,7 +212,7 @@ class Engine:
 
         due = self.rollback_check.is_due
         self.runner.start(
-            Job(name="vouch", pause_s=WATERMARK_STARTUP_INTERVAL_S, work=vouch, is_due=due)
+            Job(name="vouch", interval_s=WATERMARK_STARTUP_INTERVAL_S, work=vouch, is_due=due)
         )
         self.locks.start()
 
@@ -222,12 +222,12 @@ class Engine:
     def _copies(self) -> DriveCopies:
         return DriveCopies(self._node.gate, self._node.clock)
 
-    def _spread(self) -> Broadcaster:
+    def _broadcaster(self) -> Broadcaster:
         node = self._node
         peers = PeerBroadcast(node.peers, node.membership)
-        if node.tell_of_identities is None:
+        if node.notify_identity_change is None:
             return peers
-        return PeerAndWorkerBroadcast(peers, node.tell_of_identities)
+        return PeerAndWorkerBroadcast(peers, node.notify_identity_change)
 
     def _newest_identities(self) -> int:
         """The highest version that this process has heard of."""
@@ -251,15 +251,15 @@ class Engine:
         self.delivery.stop()
         self.replication.stop()
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(ACCESS_LOG_LAST_S):
+            async with asyncio.timeout(ACCESS_LOG_FLUSH_S):
                 await self.objects.cases.access_log.deliver(everything=True)
         if self.started:
             await self.identity.close()
-        await self._last_words()
+        await self._flush_unlocks()
         await self.lock_service.aclose()
         await self.locks.stop()
 
-    async def _last_words(self) -> None:
+    async def _flush_unlocks(self) -> None:
         """Unlocks are told one way: they have arrived where a later call on the same lane is answered."""
         membership = self._node.membership
         deadline = self._node.clock.monotonic() + LAST_WORDS_S
@@ -307,16 +307,16 @@ class Engine:
 
     async def _on_identity(self, _context: object, payload: bytes) -> bytes:
         answer = await self.identity.handle_announcement(payload)
-        if self._node.tell_of_identities is not None:
+        if self._node.notify_identity_change is not None:
             deadline = self._node.clock.monotonic() + IDENTITY_CATCH_UP_TIMEOUT_S
-            await self._node.tell_of_identities(payload, deadline)
+            await self._node.notify_identity_change(payload, deadline)
         return answer
 
     async def _on_bucket(self, context: PeerContext, notice: bytes) -> bytes:
         """Of a node with workers: the peer waits until none of them goes by what it remembers."""
         answer = self.data_path.buckets.on_changed(context, notice)
-        assert self._node.tell_of_bucket is not None
-        if not await self._node.tell_of_bucket(notice, context.deadline - _ANSWER_S):
+        assert self._node.notify_bucket_change is not None
+        if not await self._node.notify_bucket_change(notice, context.deadline - _RESPONSE_MARGIN_S):
             raise TargetFailed("some processes of this node have not heard of it yet")
         return answer
 
@@ -329,7 +329,7 @@ class Engine:
         self._node.membership.publish(DRIVES_REBUILDING, self._node.gate.rebuilding())
         self._node.membership.publish(VIEW, self.cluster.node_view_number)
         self._node.membership.publish(CLIENTS, self.clients.tick())
-        for name, revision in self.mover.publish().items():
+        for name, revision in self.rebalancer.publish().items():
             self._node.membership.publish(name, revision)
         self._node.membership.publish(DRIVES_ONLINE, self._node.gate.online())
         self._node.membership.publish(DRIVES_AVOIDED, self.cluster.own_avoided())

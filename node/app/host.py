@@ -26,8 +26,8 @@ class Host(ports.Node, Protocol):
     epochs: EpochCache
     number: int  # of this process among those of the node, 0: its own
     # These tell the other processes of the node, by a deadline; None: there are none.
-    tell_of_bucket: Callable[[bytes, float], Awaitable[object]] | None
-    tell_of_identities: Callable[[bytes, float], Awaitable[object]] | None
+    notify_bucket_change: Callable[[bytes, float], Awaitable[object]] | None
+    notify_identity_change: Callable[[bytes, float], Awaitable[object]] | None
 
     def activity(self) -> tuple[int, int]:
         """Client requests under way at the node, and how many there were since its start."""

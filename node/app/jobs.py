@@ -23,23 +23,23 @@ from node.limits import (
 )
 from node.s3.authorization.principals import PrincipalIdBackfill
 
-LIFECYCLE_PAUSE_S = 3.0  # between two turns while there is something to do
-INVENTORY_PAUSE_S = 3.0  # between two turns while there is something to do
-RESYNC_PAUSE_S = 3.0
-MIGRATION_PAUSE_S = 1.0  # between two turns while there is something to do
+LIFECYCLE_INTERVAL_S = 3.0  # between two turns while there is something to do
+INVENTORY_INTERVAL_S = 3.0  # between two turns while there is something to do
+RESYNC_INTERVAL_S = 3.0
+MIGRATION_INTERVAL_S = 1.0  # between two turns while there is something to do
 PAUSE_REFRESH_S = 30.0  # how often a node reads whether repair is paused
 PAUSE_READ_S = 5.0
-CENSUS_TURN_S = 50.0
-CENSUS_PAUSE_S = 1.0
-FILL_PAUSE_S = 3.0
-MOVE_PAUSE_S = 3.0
+REDUNDANCY_SCAN_RUN_S = 50.0
+REDUNDANCY_SCAN_INTERVAL_S = 1.0
+REBUILD_INTERVAL_S = 3.0
+REBALANCE_INTERVAL_S = 3.0
 SCRUB_INTERVAL_S = 10.0
 SMART_INTERVAL_S = 3600.0  # how often drives are asked what they expect of themselves
 USAGE_REFRESH_S = 10.0  # how often the total is asked, and drives are looked at that have to count
-ACCESS_LOG_LOOK_S = 10.0
+ACCESS_LOG_INTERVAL_S = 10.0
 VAULT_TOKEN_READ_S = 1.0  # between two reads of the token file, which find a replaced token
 
-Turn = Callable[[], Awaitable[object]]
+JobRun = Callable[[], Awaitable[object]]
 
 
 def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[Job, ...]:
@@ -52,13 +52,13 @@ def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[J
         await engine.repairs.round()
 
     async def fill() -> None:
-        await engine.renewer.run_once()
+        await engine.rollback_recovery.run_once()
         if pause.known:
             await engine.rebuilder.run_once()
 
     async def move() -> None:
         if pause.known:
-            await engine.mover.run_once()
+            await engine.rebalancer.run_once()
 
     async def usage(deadline: float) -> None:
         total = await engine.usages.refresh(deadline=deadline)
@@ -95,7 +95,7 @@ def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[J
         # the cluster itself
         job("gauges", GAUGES_PAUSE_S, gauges),
         Job("peer_facts", PEER_FACTS_S, node.facts.poll, node.facts.is_due),
-        job("drive_review", BOOTSTRAP_REPORT_S, node.forming.review),
+        job("drive_review", BOOTSTRAP_REPORT_S, node.bootstrap.review),
         job("pools", POOLS_STEP_S, engine.pools.run_once, engine.pools.is_due),
         job("smart", SMART_INTERVAL_S, smart),
         *([job("vault_token", VAULT_TOKEN_READ_S, token.run_once)] if token else []),
@@ -104,10 +104,14 @@ def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[J
         job("heal", REPAIR_INTERVAL_S, heal),
         job("settle", RESOLVE_INTERVAL_S, engine.resolver.round),
         job("collect", COLLECT_INTERVAL_S, engine.collector.run_once),
-        job("fill", FILL_PAUSE_S, fill),
-        job("census", CENSUS_PAUSE_S, lambda: engine.proof.run_once(now() + CENSUS_TURN_S)),
+        job("fill", REBUILD_INTERVAL_S, fill),
+        job(
+            "census",
+            REDUNDANCY_SCAN_INTERVAL_S,
+            lambda: engine.completion_check.run_once(now() + REDUNDANCY_SCAN_RUN_S),
+        ),
         job("scrub", SCRUB_INTERVAL_S, engine.scrubber.run_once),
-        job("move", MOVE_PAUSE_S, move),
+        job("move", REBALANCE_INTERVAL_S, move),
         Job(
             "upload_sweep",
             UPLOAD_SWEEP_S,
@@ -115,9 +119,9 @@ def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[J
         ),
         # what buckets ask for
         Job("usage", USAGE_REFRESH_S, usage),
-        job("lifecycle", LIFECYCLE_PAUSE_S, engine.lifecycle.run_once, once_serving()),
-        job("cold", LIFECYCLE_PAUSE_S, engine.cold.run_once, once_serving()),
-        job("inventory", INVENTORY_PAUSE_S, engine.inventories.run_once, once_serving()),
+        job("lifecycle", LIFECYCLE_INTERVAL_S, engine.lifecycle.run_once, once_serving()),
+        job("cold", LIFECYCLE_INTERVAL_S, engine.cold.run_once, once_serving()),
+        job("inventory", INVENTORY_INTERVAL_S, engine.inventories.run_once, once_serving()),
         job(
             "events",
             EVENTS_INTERVAL_S,
@@ -130,14 +134,14 @@ def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[J
             engine.replication.run_once,
             once_serving(engine.replication.is_due),
         ),
-        job("resync", RESYNC_PAUSE_S, engine.resync.run_once, once_serving()),
-        job("migrate", MIGRATION_PAUSE_S, engine.migration.worker.run_once),
+        job("resync", RESYNC_INTERVAL_S, engine.resync.run_once, once_serving()),
+        job("migrate", MIGRATION_INTERVAL_S, engine.migration.worker.run_once),
         Job("identity_refresh", KEY_USE_STORE_INTERVAL_S, conversion.run_once, conversion.is_due),
-        *jobs_of_clients(engine),
+        *per_process_jobs(engine),
     )
 
 
-def jobs_of_clients(engine: Engine) -> tuple[Job, ...]:
+def per_process_jobs(engine: Engine) -> tuple[Job, ...]:
     """What follows from the requests that this very process has served."""
     return (
         Job(
@@ -146,7 +150,7 @@ def jobs_of_clients(engine: Engine) -> tuple[Job, ...]:
             engine.data_path.sources.active_reads.renew_keeps,
             engine.data_path.sources.active_reads.is_due,
         ),
-        job("access_log", ACCESS_LOG_LOOK_S, engine.objects.cases.access_log.deliver),
+        job("access_log", ACCESS_LOG_INTERVAL_S, engine.objects.cases.access_log.deliver),
         Job(
             "key_uses",
             KEY_USE_STORE_INTERVAL_S,
@@ -156,6 +160,8 @@ def jobs_of_clients(engine: Engine) -> tuple[Job, ...]:
     )
 
 
-def job(name: str, pause_s: float, turn: Turn, is_due: Callable[[], bool] = lambda: True) -> Job:
+def job(
+    name: str, interval_s: float, run: JobRun, is_due: Callable[[], bool] = lambda: True
+) -> Job:
     """One whose turn has bounds of its own."""
-    return Job(name, pause_s, lambda _deadline: turn(), is_due)
+    return Job(name, interval_s, lambda _deadline: run(), is_due)

@@ -1,6 +1,6 @@
 """What a node runs on: every seam to the machine in one value, so that a simulation can give others.
 
-node.app.compose builds a node from its settings and a Machine and from nothing else; `of_this_system` is
+node.app.compose builds a node from its settings and a Machine and from nothing else; `system_machine` is
 the one that production uses.
 """
 
@@ -61,11 +61,11 @@ class WebServer(Protocol):
 
 # `accept(kind, stream)` runs for each stream, `beat(bytes)` answers a heartbeat.
 Accept = Callable[[str, WireStream], Awaitable[None]]
-Beat = Callable[[bytes], bytes]
+HeartbeatHandler = Callable[[bytes], bytes]
 App = Callable[[Scope, Receive, Send], Awaitable[None]]  # an ASGI application
 
 
-async def nothing_known(_path: str) -> bool | None:
+async def no_smart_data(_path: str) -> bool | None:
     """For machines whose drives say nothing of themselves."""
     return None
 
@@ -78,9 +78,9 @@ class Machine:
     rng: Rng
     cpu: OwnedCpu
     wire: Wire
-    pulse: HeartbeatSender
+    heartbeats: HeartbeatSender
     drive: Callable[[str, Arena, DriveSettings], DriveService]
-    peer_server: Callable[[Accept, Beat], PeerServer]
+    peer_server: Callable[[Accept, HeartbeatHandler], PeerServer]
     web_server: Callable[[App, str, int], WebServer]
     arena: Callable[[int], Arena] = Arena  # of so many bytes
     may_be_taken: Callable[
@@ -96,11 +96,11 @@ class Machine:
         default_factory=lambda: HttpClient().send
     )
     certificates: Certificates | None = None
-    smart: Callable[[str], Awaitable[bool | None]] = nothing_known  # a path -> it expects to fail
+    smart: Callable[[str], Awaitable[bool | None]] = no_smart_data  # a path -> it expects to fail
     memory: Callable[[], int] = int  # bytes that the node takes with its drives' processes
 
 
-def of_this_system(files: TlsFiles | None = None) -> Machine:
+def system_machine(files: TlsFiles | None = None) -> Machine:
     """The real thing: system clock and randomness, threads, gRPC, drive processes, sockets.
 
     ConfigError where the certificate in `files` cannot be used.
@@ -113,7 +113,7 @@ def of_this_system(files: TlsFiles | None = None) -> Machine:
         rng=SystemRng(),
         cpu=ThreadCpu(),
         wire=GrpcWire(for_peers),
-        pulse=GrpcHeartbeatSender(for_peers),
+        heartbeats=GrpcHeartbeatSender(for_peers),
         drive=DriveProcess,
         peer_server=partial(GrpcServer, certificates=for_peers),
         web_server=partial(HttpServer, refusal=refusal, tls=for_clients),

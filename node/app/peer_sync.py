@@ -5,17 +5,19 @@ from __future__ import annotations
 import asyncio
 
 from node.app.host import Host
-from node.app.workers.supervisor import Crew
+from node.app.workers.supervisor import Supervisor
 from node.cluster.pools import CAPACITY, FREE, REVISION
 from node.errors import HoldfastError
 from node.limits import GIB, HANDSHAKE_ASK_S
 from node.runtime.scheduling import aligned_delay
 
-REVISION_LOOK_S = 0.2  # how often a node looks whether a peer knows a newer shape of the cluster
+REVISION_INTERVAL_S = (
+    0.2  # how often a node looks whether a peer knows a newer shape of the cluster
+)
 HANDSHAKE_INTERVAL_S = 5.0  # how often a node compares itself with its peers
 
 
-async def sync_with_peers(node: Host, crew: Crew | None) -> None:
+async def sync_with_peers(node: Host, supervisor: Supervisor | None) -> None:
     """Compares this node with each peer now and then; a difference keeps it unready and is named.
 
     A peer whose heartbeats tell of a newer shape of the cluster is asked at once.
@@ -28,20 +30,20 @@ async def sync_with_peers(node: Host, crew: Crew | None) -> None:
         met.update(dict.fromkeys(due, now))
         if due:
             await _handshake_all(node, due, now + HANDSHAKE_ASK_S)
-        cluster = node.forming.cluster
+        cluster = node.bootstrap.cluster
         if cluster is not None:
-            if node.forming.stored_revision < cluster.revision:
-                await node.forming.store()
-            revision = node.forming.stored_revision
-            if crew is not None:
-                revision = min(revision, crew.goes_by()[0])
+            if node.bootstrap.stored_revision < cluster.revision:
+                await node.bootstrap.store()
+            revision = node.bootstrap.stored_revision
+            if supervisor is not None:
+                revision = min(revision, supervisor.oldest_revisions()[0])
             node.membership.publish(REVISION, revision)
         if due or not node.membership.published(CAPACITY):
             usages = [drive.usage for drive in node.gate.local_drives() if drive.usage]
             total_bytes = sum(usage.total_bytes for usage in usages)
             node.membership.publish(CAPACITY, total_bytes // GIB)
             node.membership.publish(FREE, sum(usage.free_bytes for usage in usages) // GIB)
-        await node.clock.sleep(aligned_delay(node.clock.monotonic(), REVISION_LOOK_S))
+        await node.clock.sleep(aligned_delay(node.clock.monotonic(), REVISION_INTERVAL_S))
 
 
 async def _handshake_all(node: Host, peers: list[str], deadline: float) -> None:
@@ -53,5 +55,5 @@ async def _handshake_all(node: Host, peers: list[str], deadline: float) -> None:
 
 
 def _is_ahead(node: Host, peer: str) -> bool:
-    heard = node.forming.known_revision
-    return node.membership.published_by(peer, REVISION) > heard
+    known = node.bootstrap.known_revision
+    return node.membership.published_by(peer, REVISION) > known

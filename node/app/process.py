@@ -13,8 +13,8 @@ import uvloop
 
 from node.app import worker_process
 from node.app.compose import Node, Superseded
-from node.app.workers.nursery import Nursery
-from node.app.workers.workplace import ThisSystem, Workplace
+from node.app.workers.environment import SystemEnvironment, WorkerEnvironment
+from node.app.workers.fork_server import ForkServer
 from node.config.settings import Settings
 from node.drives.format import FormatError
 from node.drives.gate import DriveService
@@ -25,7 +25,9 @@ from node.runtime.shutdown import ShutdownRequest, exit_process, wait_for_drive_
 from node.runtime.system import freeze_gc, prepare_memory
 
 
-async def run(settings: Settings, ending: ShutdownRequest, nursery: Nursery | None = None) -> int:
+async def run(
+    settings: Settings, ending: ShutdownRequest, fork_server: ForkServer | None = None
+) -> int:
     """Runs a node until SIGTERM, SIGINT or an operator ends it; -> exit code."""
     configure(settings.log_level, node=settings.node)
     log = get_logger("holdfast.node")
@@ -40,10 +42,12 @@ async def run(settings: Settings, ending: ShutdownRequest, nursery: Nursery | No
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, ending.ask)
     above = 0
-    workplace = None if nursery is None else partial(_workplace, nursery)
+    environment = None if fork_server is None else partial(_environment, fork_server)
     while True:
         try:
-            await _live(Node(settings, above=above, ending=ending, workplace=workplace), ending)
+            await _run_node(
+                Node(settings, above=above, ending=ending, environment=environment), ending
+            )
             return 0
         except Superseded as error:
             log.warning("starting again under a later incarnation", reason=str(error))
@@ -54,11 +58,13 @@ async def run(settings: Settings, ending: ShutdownRequest, nursery: Nursery | No
             return 1 if isinstance(error, CannotListen) else 2
 
 
-def _workplace(nursery: Nursery, services: Sequence[DriveService]) -> Workplace:
-    return ThisSystem(nursery, [each for each in services if isinstance(each, DriveProcess)])
+def _environment(fork_server: ForkServer, services: Sequence[DriveService]) -> WorkerEnvironment:
+    return SystemEnvironment(
+        fork_server, [each for each in services if isinstance(each, DriveProcess)]
+    )
 
 
-async def _live(node: Node, ending: ShutdownRequest) -> None:
+async def _run_node(node: Node, ending: ShutdownRequest) -> None:
     """One life of the node: until its `ending`, or what it failed with is raised."""
     failed = asyncio.ensure_future(node.until_failed())
     asked = asyncio.ensure_future(ending.wait())
@@ -74,12 +80,12 @@ async def _live(node: Node, ending: ShutdownRequest) -> None:
         await node.stop()
 
 
-def nursery_of(settings: Settings) -> Nursery | None:
+def start_fork_server(settings: Settings) -> ForkServer | None:
     """Where the node's workers come from, if it has some. To be made before there is any thread: it forks."""
-    return Nursery(partial(worker_process.serve, settings)) if settings.workers > 1 else None
+    return ForkServer(partial(worker_process.serve, settings)) if settings.workers > 1 else None
 
 
-def serve(settings: Settings, nursery: Nursery | None = None) -> None:
+def serve(settings: Settings, fork_server: ForkServer | None = None) -> None:
     """The `holdfast serve` command. It ends the process: with the exit code of `run`, or 1 where that fails.
 
     Python would wait for threads first, and one that asks a dead mount or name server may hang for ever.
@@ -89,11 +95,11 @@ def serve(settings: Settings, nursery: Nursery | None = None) -> None:
     async def to_the_end() -> None:
         status, ending = 1, ShutdownRequest()
         try:
-            status = await run(settings, ending, nursery)
+            status = await run(settings, ending, fork_server)
         except Exception:  # a service manager can start it anew only once it has ended
             traceback.print_exc()
-        if nursery is not None:
-            nursery.close()
+        if fork_server is not None:
+            fork_server.close()
         await wait_for_drive_processes()
         exit_process(status, restart=ending.restart)
 

@@ -17,13 +17,13 @@ from node.runtime.scheduling import aligned_delay
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """`work(deadline)`; `name` is the key of its row in JOBS. `pause_s` lies between the end of a run and the next.
+    """`work(deadline)`; `name` is the key of its row in JOBS. `interval_s` lies between the end of a run and the next.
 
     `is_due`, asked before, spares a run through the guard where there is nothing to do.
     """
 
     name: str
-    pause_s: float
+    interval_s: float
     work: Callable[[float], Awaitable[object]]
     is_due: Callable[[], bool] = lambda: True
 
@@ -76,5 +76,5 @@ class Runner:
             if self._is_due(job):
                 await self.once(job)
             # Jitter keeps the nodes from doing the same thing at the same moment.
-            pause_s = job.pause_s * self._rng.uniform(0.8, 1.2)
-            await self._clock.sleep(aligned_delay(self._clock.monotonic(), pause_s))
+            interval_s = job.interval_s * self._rng.uniform(0.8, 1.2)
+            await self._clock.sleep(aligned_delay(self._clock.monotonic(), interval_s))

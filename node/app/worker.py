@@ -21,19 +21,19 @@ from functools import partial
 from locks.messages import Reply, Request
 from locks.messages import decode as decode_message
 from locks.messages import encode as encode_message
-from node.app.audited import Lines
+from node.app.audit import AuditSink
 from node.app.compose import Node
 from node.app.engine import Engine
-from node.app.jobs import job, jobs_of_clients
+from node.app.jobs import job, per_process_jobs
 from node.app.machine import Machine
 from node.app.runner import Job
-from node.app.workers import letters
-from node.app.workers.channel import Line
-from node.app.workers.letters import Subject
+from node.app.workers import messages
+from node.app.workers.channel import MessageChannel
+from node.app.workers.environment import Handlers
+from node.app.workers.messages import Subject
 from node.app.workers.relay import Relay
-from node.app.workers.supervisor import NOBODY
-from node.app.workers.told_epochs import ToldEpochs
-from node.app.workers.workplace import Handlers
+from node.app.workers.shared_epochs import SharedEpochCache
+from node.app.workers.supervisor import NO_REVISION
 from node.cluster.lock_server import LockServer
 from node.cluster.pools import LEVEL
 from node.cluster.topology import Topology, build_topology
@@ -60,10 +60,10 @@ from node.runtime.scheduling import aligned_delay
 from node.s3.app import S3App
 from node.s3.authorization.principals import PrincipalIdBackfill
 
-WORKER_REPORT_S = 0.5  # and they what they did
-WORKER_BEGIN_S = 10.0  # what a new worker may take until it can serve
-WORKER_TOOK = 256  # requests whose times a report has
-_LATE_S = 1.0  # a tick so late is this process's own standstill
+REPORT_INTERVAL_S = 0.5  # and they what they did
+WORKER_START_TIMEOUT_S = 10.0  # what a new worker may take until it can serve
+MAX_REPORTED_LATENCIES = 256  # requests whose times a report has
+_STALL_S = 1.0  # a tick so late is this process's own standstill
 
 
 class Worker(Node):
@@ -73,90 +73,90 @@ class Worker(Node):
         self,
         settings: Settings,
         machine: Machine,
-        start: letters.Start,
-        connect: Callable[[Handlers], Awaitable[Line]],
+        start: messages.Start,
+        connect: Callable[[Handlers], Awaitable[MessageChannel]],
         pid: int,
     ) -> None:
-        self._at_once = start.at_once
+        self._listen_early = start.listen_early
         self.keks = start.keks
         self._connect = connect
         self._pid = pid
-        self._main: Line | None = None
+        self._main: MessageChannel | None = None
         self.stopping = asyncio.Event()
         self._serves = asyncio.Event()
-        self._shape: tuple[Format, tuple[int, ...]] | None = None
-        self._shaped = asyncio.Event()
-        self.told_identities = 0
+        self._format: tuple[Format, tuple[int, ...]] | None = None
+        self._format_known = asyncio.Event()
+        self.announced_identities = 0
         self.audit_full = False
-        self._took: deque[tuple[float, float]] = deque(maxlen=WORKER_TOOK)
+        self._took: deque[tuple[float, float]] = deque(maxlen=MAX_REPORTED_LATENCIES)
         self._lines_at = self._requests_at = 0
         super().__init__(settings, machine, incarnation=start.incarnation, number=start.number)
-        self.epochs = self._written = ToldEpochs(all_heard=False)
-        self.tell_of_bucket = self._tell_of_bucket
-        self._counted = Giver(self.metrics)
-        self._heard_at = self.clock.monotonic()
+        self.epochs = self._written = SharedEpochCache(all_heard=False)
+        self.notify_bucket_change = self._notify_main_process
+        self._metric_sender = Giver(self.metrics)
+        self._last_seen_at = self.clock.monotonic()
 
     # ---- the node's own process --------------------------------------------------------------------
-    def ask(self, subject: int, payload: bytes) -> asyncio.Future[bytes]:
+    def request(self, subject: int, payload: bytes) -> asyncio.Future[bytes]:
         if self._main is None:
             raise TargetFailed("the worker has just begun")
-        return self._main.ask(subject, payload)
+        return self._main.request(subject, payload)
 
-    def tell(self, subject: int, payload: bytes) -> None:
+    def notify(self, subject: int, payload: bytes) -> None:
         if self._main is not None:
-            self._main.tell(subject, payload)
+            self._main.notify(subject, payload)
 
-    async def _tell_of_bucket(self, notice: bytes, deadline: float) -> None:
+    async def _notify_main_process(self, notice: bytes, deadline: float) -> None:
         with contextlib.suppress(TimeoutError):  # as with a peer that keeps silent
             async with asyncio.timeout(deadline - self.clock.monotonic()):
-                await self.ask(Subject.BUCKET, notice)
+                await self.request(Subject.BUCKET, notice)
 
     def _handlers_of_main(self) -> Handlers:
         return {
-            Subject.NEWS: self._on_news,
-            Subject.SHAPE: self._on_shape,
+            Subject.STATE: self._on_update,
+            Subject.FORMAT: self._on_format,
             Subject.IDENTITY: self._on_identity,
             Subject.BUCKET: self._on_bucket,
             Subject.STOP: self._on_stop,
         }
 
-    def _on_news(self, payload: bytes) -> bytes:
-        news = letters.decode_news(payload)
-        self._heard_at = self.clock.monotonic()
-        for peer, beat, rtt_s in news.beats:
+    def _on_update(self, payload: bytes) -> bytes:
+        update = messages.decode_state_update(payload)
+        self._last_seen_at = self.clock.monotonic()
+        for peer, beat, rtt_s in update.heartbeats:
             with contextlib.suppress(PeerRefused):
                 if peer:
                     self.membership.answered(peer, beat, rtt_s)
                 else:
                     self.membership.receive(beat)
         self.membership.tick()
-        self.told_identities = max(self.told_identities, news.identity)
-        self.audit_full = news.audit_full
-        for set_index, key, epoch, is_object in news.written:
+        self.announced_identities = max(self.announced_identities, update.identity)
+        self.audit_full = update.audit_full
+        for set_index, key, epoch, is_object in update.written:
             self.epochs.observe_commit(set_index, key, epoch, is_object=is_object)
         if written := self._written.take():
-            self.tell(Subject.WROTE, letters.encode(written))
+            self.notify(Subject.WROTE, messages.encode(written))
         return b""
 
-    def _on_shape(self, payload: bytes) -> bytes:
-        shape = letters.decode_shape(payload)
-        self._shape = decode_format(shape.format), shape.left_out
-        self.forming.cluster = self._shape[0]
-        self._shaped.set()
+    def _on_format(self, payload: bytes) -> bytes:
+        update = messages.decode_format_update(payload)
+        self._format = decode_format(update.format), update.left_out
+        self.bootstrap.cluster = self._format[0]
+        self._format_known.set()
         if self.engine is not None:
-            self.engine.adopt(build_topology(self.settings, self._shape[0]), ())
+            self.engine.adopt(build_topology(self.settings, self._format[0]), ())
             self._leave_out()
             self._report()
         return b""
 
     def _leave_out(self) -> None:
-        assert self._shape is not None
-        for drive in self._shape[1]:
+        assert self._format is not None
+        for drive in self._format[1]:
             self.gate.bind(drive, b"")
 
     async def _on_identity(self, payload: bytes) -> bytes:
         # From now on nobody is let in by an older version.
-        self.told_identities = max(self.told_identities, announced(payload))
+        self.announced_identities = max(self.announced_identities, announced(payload))
         if self.engine is None or not self.engine.started:
             return b""  # it has yet to read them
         return await self.engine.identity.handle_announcement(payload)
@@ -178,10 +178,10 @@ class Worker(Node):
         self.peers.start()
         self.membership.publish(LEVEL, self.settings.feature_level)
         self._spawn(self._bring_up())
-        if not self._at_once:
-            await asyncio.wait_for(self._serves.wait(), WORKER_BEGIN_S)
+        if not self._listen_early:
+            await asyncio.wait_for(self._serves.wait(), WORKER_START_TIMEOUT_S)
         await self._listen(self.s3, *self.settings.s3_listen)
-        self._spawn(self._go_round())
+        self._spawn(self._tick_loop())
 
     async def until_lost(self) -> None:
         """The node's own process has ended."""
@@ -189,9 +189,9 @@ class Worker(Node):
         await asyncio.shield(self._main.lost)
 
     async def _bring_up(self) -> None:
-        await self._shaped.wait()
-        assert self._shape is not None
-        self.engine = engine = WorkerEngine(self, build_topology(self.settings, self._shape[0]))
+        await self._format_known.wait()
+        assert self._format is not None
+        self.engine = engine = WorkerEngine(self, build_topology(self.settings, self._format[0]))
         self.guard.requests.took = self._note_took
         await engine.start(partial(_jobs, self))
         self._leave_out()
@@ -201,18 +201,18 @@ class Worker(Node):
     def _note_took(self, seconds: float) -> None:
         self._took.append((self.clock.monotonic() - seconds, seconds))
 
-    async def _go_round(self) -> None:
+    async def _tick_loop(self) -> None:
         """Reports, and looks whether the node's own process is there, and the certificate still the newest."""
         certificates, renew_at = self.machine.certificates, 0.0
         while True:
-            pause_s = aligned_delay(self.clock.monotonic(), WORKER_REPORT_S)
+            pause_s = aligned_delay(self.clock.monotonic(), REPORT_INTERVAL_S)
             due = self.clock.monotonic() + pause_s
             await self.clock.sleep(pause_s)
             self._report()
             now = self.clock.monotonic()
-            if now - due > _LATE_S:
-                self._heard_at = now  # what came meanwhile has not been read yet
-            elif now - self._heard_at > WORKER_SILENT_S:
+            if now - due > _STALL_S:
+                self._last_seen_at = now  # what came meanwhile has not been read yet
+            elif now - self._last_seen_at > WORKER_SILENT_S:
                 raise TargetFailed("the node's own process keeps silent")
             if certificates is not None and now >= renew_at:
                 renew_at = now + CERTIFICATE_LOOK_S
@@ -225,35 +225,35 @@ class Worker(Node):
         lines, self._lines_at = recent.page(self._lines_at, _every, RECENT_LOG_LINES)
         requests, self._requests_at = self.trace.page(self._requests_at, _every, RECENT_REQUESTS)
         kept = -(-RECENT_REQUESTS // self.settings.workers)  # the node remembers no more in all
-        report = letters.Report(
+        report = messages.Report(
             pid=self._pid,
             serving=engine is not None,
             running=running,
             begun=begun,
             took=tuple(self._took),
-            revision=NOBODY if self._shape is None else self._shape[0].revision,
-            view=NOBODY if self.engine is None else self.engine.cluster.view_number,
-            placement=NOBODY if self.engine is None else self.engine.cluster.oldest_revision(),
-            share=self._counted.take(),
+            revision=NO_REVISION if self._format is None else self._format[0].revision,
+            view=NO_REVISION if self.engine is None else self.engine.cluster.view_number,
+            placement=NO_REVISION if self.engine is None else self.engine.cluster.oldest_revision(),
+            share=self._metric_sender.take(),
             lines=lines,
             requests=requests[-kept:],
         )
         self._took.clear()
-        self.tell(Subject.REPORT, letters.encode(report))
+        self.notify(Subject.REPORT, messages.encode(report))
 
-    def _audit_log(self) -> Lines | None:
-        return None if self.settings.audit is None else NodesAudit(self)
+    def _audit_log(self) -> AuditSink | None:
+        return None if self.settings.audit is None else ForwardedAuditLog(self)
 
     def _s3_app(self) -> S3App:
         """Clients find the whole S3 port here; what the node says of itself its own process answers."""
         app = super()._s3_app()
-        app.relay = Relay(self.ask)
-        app.query = Relay(self.ask, QueryApi.takes, QUERY_BODY_BYTES)
-        app.madmin = MinioAdminDispatcher(Relay(self.ask, most_bytes=ARCHIVE_BYTES))
+        app.relay = Relay(self.request)
+        app.query = Relay(self.request, QueryApi.takes, QUERY_BODY_BYTES)
+        app.madmin = MinioAdminDispatcher(Relay(self.request, max_bytes=ARCHIVE_BYTES))
         return app
 
 
-class NodesAudit:
+class ForwardedAuditLog:
     """The audit log of a worker's node, which has each line as soon as its request has ended."""
 
     def __init__(self, worker: Worker) -> None:
@@ -265,7 +265,7 @@ class NodesAudit:
         return self._worker.audit_full
 
     def note(self, line: bytes) -> None:
-        self._worker.tell(Subject.AUDIT, line)
+        self._worker.notify(Subject.AUDIT, line)
 
     async def run(self) -> None:
         pass
@@ -274,7 +274,7 @@ class NodesAudit:
         pass
 
 
-class NodeLocks(LockServer):
+class ForwardedLockServer(LockServer):
     """The lock server of a worker's node: this one's own table stays empty."""
 
     def __init__(self, worker: Worker, topology: Topology) -> None:
@@ -288,17 +288,17 @@ class NodeLocks(LockServer):
         )
         self._worker = worker
 
-    async def ask(self, message: Request) -> Reply:
+    async def request(self, message: Request) -> Reply:
         return await self.answer(encode_message(message))
 
     def answer(self, data: bytes) -> asyncio.Future[Reply]:
         found: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
-        asked = self._worker.ask(Subject.LOCK, data)
-        asked.add_done_callback(lambda done: _pass_on(done, found))
+        pending = self._worker.request(Subject.LOCK, data)
+        pending.add_done_callback(lambda done: _pass_on(done, found))
         return found
 
     def notify_encoded(self, data: bytes) -> None:
-        self._worker.tell(Subject.LOCK, data)
+        self._worker.notify(Subject.LOCK, data)
 
 
 def _pass_on(done: asyncio.Future[bytes], found: asyncio.Future[Reply]) -> None:
@@ -322,22 +322,22 @@ class WorkerEngine(Engine):
         super().__init__(worker, topology)
 
     def _lock_server(self) -> LockServer:
-        return NodeLocks(self._worker, self.topology)
+        return ForwardedLockServer(self._worker, self.topology)
 
-    def _begin(self) -> None:
+    def _start_services(self) -> None:
         """Its node vouches for the drives, and has the lock server."""
 
     def _known_keks(self) -> tuple[bytes, ...]:
         return self._worker.keks
 
     def _copies(self) -> DriveCopies:
-        return _ReadCopies(self._worker.gate, self._worker.clock)
+        return _ReadOnlyCopies(self._worker.gate, self._worker.clock)
 
     def _newest_identities(self) -> int:
-        return max(super()._newest_identities(), self._worker.told_identities)
+        return max(super()._newest_identities(), self._worker.announced_identities)
 
 
-class _ReadCopies(DriveCopies):
+class _ReadOnlyCopies(DriveCopies):
     """Its node keeps them."""
 
     async def keep(self, version: int, data: bytes) -> None:
@@ -348,7 +348,7 @@ def _jobs(worker: Worker, engine: Engine, _conversion: PrincipalIdBackfill) -> I
     async def judge() -> None:
         engine.cluster.latencies.evaluate(worker.metrics.quorum)
 
-    return (job("gauges", GAUGES_PAUSE_S, judge), *jobs_of_clients(engine))
+    return (job("gauges", GAUGES_PAUSE_S, judge), *per_process_jobs(engine))
 
 
 def _every(_item: object) -> bool:

@@ -1,4 +1,4 @@
-"""A worker's process: what it gets from its node, and its end (node.app.workers.workplace has the node's side)."""
+"""A worker's process: what it gets from its node, and its end (node.app.workers.environment has the node's side)."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from typing import Any
 
 import uvloop
 
-from node.app.machine import Machine, of_this_system
+from node.app.machine import Machine, system_machine
 from node.app.worker import Worker
-from node.app.workers import letters
-from node.app.workers.channel import Channel
-from node.app.workers.overheard import Silent
+from node.app.workers import messages
+from node.app.workers.channel import SocketChannel
+from node.app.workers.heartbeats import NoHeartbeats
 from node.config.settings import Settings
 from node.errors import HoldfastError
 from node.http.server import HttpServer
@@ -43,20 +43,24 @@ class NoPeers:
         pass
 
 
-def serve(settings: Settings, letter: bytes, descriptors: list[int]) -> None:
-    """From the fork to the end (node.app.workers.nursery)."""
+def serve(settings: Settings, message: bytes, descriptors: list[int]) -> None:
+    """From the fork to the end (node.app.workers.fork_server)."""
     prepare_memory()
     sys.setswitchinterval(0.0005)  # as in node.app.process
     configure(settings.log_level, node=settings.node)
-    start = letters.decode_start(letter)
-    connection, hatch, listener = (socket.socket(fileno=each) for each in descriptors[:3])
+    start = messages.decode_start(message)
+    connection, drive_socket, listener = (socket.socket(fileno=each) for each in descriptors[:3])
     drives = [SharedDrive(path) for path in settings.local_paths]
 
     async def live() -> None:
         machine = _machine(settings, start, drives, listener, descriptors[3])
-        worker = Worker(settings, machine, start, partial(Channel.over, connection), os.getpid())
-        hatch.setblocking(False)
-        asyncio.get_running_loop().add_reader(hatch.fileno(), _take_connection, hatch, drives)
+        worker = Worker(
+            settings, machine, start, partial(SocketChannel.over, connection), os.getpid()
+        )
+        drive_socket.setblocking(False)
+        asyncio.get_running_loop().add_reader(
+            drive_socket.fileno(), _take_connection, drive_socket, drives
+        )
         await worker.start()
         freeze_gc()
         ends: list[asyncio.Future[Any]] = [
@@ -87,17 +91,17 @@ def serve(settings: Settings, letter: bytes, descriptors: list[int]) -> None:
 
 def _machine(
     settings: Settings,
-    start: letters.Start,
+    start: messages.Start,
     drives: list[SharedDrive],
     listener: socket.socket,
     arena: int,
 ) -> Machine:
     """What a node has, but for what its own process alone does, and what that has given."""
-    system = of_this_system(settings.tls)
+    system = system_machine(settings.tls)
     for_clients = None if system.certificates is None else system.certificates.context
     return replace(
         system,
-        pulse=Silent(),
+        heartbeats=NoHeartbeats(),
         drive=lambda path, _arena, _settings: drives[settings.local_paths.index(path)],
         peer_server=lambda _accept, _beat: NoPeers(),
         web_server=lambda app, host, port: HttpServer(
@@ -107,13 +111,13 @@ def _machine(
     )
 
 
-def _take_connection(hatch: socket.socket, drives: list[SharedDrive]) -> None:
+def _take_connection(drive_socket: socket.socket, drives: list[SharedDrive]) -> None:
     """To a drive's process that serves from now on."""
     try:
-        data, descriptors, _, _ = socket.recv_fds(hatch, 2, 1)
+        data, descriptors, _, _ = socket.recv_fds(drive_socket, 2, 1)
     except OSError:
         return
     if not data:
-        asyncio.get_running_loop().remove_reader(hatch.fileno())
+        asyncio.get_running_loop().remove_reader(drive_socket.fileno())
     for descriptor in descriptors:
         drives[int.from_bytes(data, "big")].attach(socket.socket(fileno=descriptor))

@@ -97,7 +97,7 @@ def serve(
     gc.disable()  # start-up creates no garbage; the node enables collection again afterwards
     from node.app import process  # imported late, so that other commands start quickly
 
-    process.serve(settings, process.nursery_of(settings))
+    process.serve(settings, process.start_fork_server(settings))
 
 
 def show_config(

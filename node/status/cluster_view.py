@@ -214,7 +214,7 @@ class ClusterView:
     # ---- pools ----------------------------------------------------------------------------------
     def pools(self) -> models.Pools:
         node, engine = self._node, self._node.engine
-        cluster = node.forming.cluster
+        cluster = node.bootstrap.cluster
         peers = node.membership.states()
         drives = {name: facts.drives for name, (_, facts) in self._exchange.cached.items()}
         drives[node.settings.node] = self._exchange.own().drives

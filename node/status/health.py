@@ -24,8 +24,10 @@ def snapshot(node: Node) -> Snapshot:
         peer, why = next(iter(differences.items()))
         not_ready = f"configuration mismatch with {peer}: {'; '.join(why)}"
     if engine is None or not engine.started:
-        faults = () if node.trust is None else node.trust.faults.values()
-        awaited = (*faults, *node.forming.waiting_for)
+        faults = (
+            () if node.certificate_monitor is None else node.certificate_monitor.faults.values()
+        )
+        awaited = (*faults, *node.bootstrap.waiting_for)
         not_ready = f"waiting for the cluster: {awaited[0]}" if awaited else "starting"
         return Snapshot(me=me, nodes=names, alive=alive, sets=(), hindrance=not_ready)
     if me not in members:

@@ -36,7 +36,7 @@ def nodes(node: Node, reports: Mapping[str, tuple[float, NodeReport]]) -> tuple[
 
     `reports` maps each node, including this one, to the age of its status report in seconds and the report.
     """
-    cluster = node.forming.cluster
+    cluster = node.bootstrap.cluster
     members = () if cluster is None else cluster.nodes
     sites = site_names(node.settings.volumes)
     names = dict.fromkeys((*node.settings.node_names, *members))

@@ -17,12 +17,12 @@ def notices(
     node: Node, not_ready: Iterable[str], *, replication: str, inventory: str
 ) -> tuple[str, ...]:
     """Returns one sentence per problem. The arguments are the reasons why the node or a job is blocked, if any."""
-    found = [*not_ready, *_trust(node), *_links(node), *_lists(node), *node.forming.waiting_for]
-    if node.forming.cluster is not None:
+    found = [*not_ready, *_trust(node), *_links(node), *_lists(node), *node.bootstrap.waiting_for]
+    if node.bootstrap.cluster is not None:
         found += [
             f"{new} is configured instead of {old}: start it, set the same HOLDFAST_VOLUMES "
             f"on every node, and run `holdfast node replace {old} {new}`"
-            for old, new in replacements(node.settings, node.forming.cluster)
+            for old, new in replacements(node.settings, node.bootstrap.cluster)
         ]
     found += node.metrics.notices()
     found += _vault(node)
@@ -39,12 +39,14 @@ def _vault(node: Node) -> list[str]:
 
 
 def _trust(node: Node) -> list[str]:
-    return [] if node.trust is None else list(node.trust.faults.values())
+    return (
+        [] if node.certificate_monitor is None else list(node.certificate_monitor.faults.values())
+    )
 
 
 def _links(node: Node) -> list[str]:
     """Describes peer connection failures, except those that an offline node or a TLS fault already explains."""
-    faults = {} if node.trust is None else node.trust.faults
+    faults = {} if node.certificate_monitor is None else node.certificate_monitor.faults
     explained = node.peers.peers if node.settings.node in faults else faults
     return [
         f"{peer}: {trouble.message}"

@@ -44,7 +44,7 @@ from node.runtime.ports import Clock
 from node.runtime.shutdown import ShutdownRequest
 
 
-class Trust(Protocol):
+class CertificateMonitor(Protocol):
     """Certificate problems, by node."""
 
     faults: dict[str, str]
@@ -71,11 +71,11 @@ class Engine(Protocol):
     repairs: RepairQueue
     resolver: Resolver
     rebuilder: DriveRebuilder
-    renewer: RollbackRecovery
+    rollback_recovery: RollbackRecovery
     scrubber: Scrubber
     lifecycle: Lifecycle
     inventories: InventoryJob
-    mover: Rebalancer
+    rebalancer: Rebalancer
     replication: Delivery
 
     def lock_servers(self) -> int: ...
@@ -93,7 +93,7 @@ class Node(Protocol):
     gate: DriveGate
     peers: Peers
     membership: Membership
-    forming: Bootstrap
+    bootstrap: Bootstrap
     handshake: Handshake
     guard: Guard
     health: Health
@@ -102,6 +102,6 @@ class Node(Protocol):
     alerts: Alerts
 
     @property
-    def trust(self) -> Trust | None: ...
+    def certificate_monitor(self) -> CertificateMonitor | None: ...
     @property
     def engine(self) -> Engine | None: ...

@@ -299,10 +299,10 @@ class StatusExchange:
     def _own_drive(self, drive: LocalDrive) -> DriveReport:
         usage = drive.usage
         engine = self._node.engine
-        stuck = engine.renewer.stuck.get(drive.path, "") if engine else ""
+        stuck = engine.rollback_recovery.stuck.get(drive.path, "") if engine else ""
         problem = ". ".join(filter(None, (drive.detail, stuck)))
         state = drive.state
-        if state is DriveState.UNFORMATTED and drive.index not in self._node.forming.left_empty:
+        if state is DriveState.UNFORMATTED and drive.index not in self._node.bootstrap.left_empty:
             state = DriveState.STARTING  # it is being formatted
         if usage is None:
             return DriveReport(
@@ -338,7 +338,7 @@ class StatusExchange:
         if engine is None:
             return NodeReport(drives)
         status, resolver = engine.repairs.status, engine.resolver.status
-        moving = engine.mover.status
+        moving = engine.rebalancer.status
         now = node.clock.monotonic()
         # Drive checks are seconds old, while the repair job's count may be almost a minute old.
         depths = [d.usage.repair_queue for d in node.gate.local_drives() if d.usage is not None]
@@ -439,7 +439,7 @@ class StatusExchange:
                 raise ClientError(f"{path} cannot be rebuilt: {error}") from error
         elif await self._accept_rolled_back(index):
             return
-        await self._node.forming.accept(index)
+        await self._node.bootstrap.accept(index)
 
     async def _accept_rolled_back(self, index: int) -> bool:
         """Accepts a rolled-back drive with its current contents. Returns False if the drive is not rolled back."""

@@ -411,9 +411,9 @@ class FakeNode:
             post=lambda url, data: world.post(name, url, data), request=world.request
         )
         self.number, self.epochs = 0, EpochCache()
-        self.tell_of_bucket = self.tell_of_identities = None
+        self.notify_bucket_change = self.notify_identity_change = None
         self.worker_revisions = lambda: (1 << 62, 1 << 62)
-        self.forming: Any = SimpleNamespace(end_of_move=world.end_of_move, is_stored=True)
+        self.bootstrap: Any = SimpleNamespace(end_of_move=world.end_of_move, is_stored=True)
         self.handshake: Any = SimpleNamespace(rollback_check=None)
         self.facts: Any = Notes()  # what nodes tell each other
         self.guard = Guard(self.clock, self.rng, self.metrics)

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any
 
 from node.app.worker import Worker
 from node.app.worker_process import NoPeers
-from node.app.workers import letters
-from node.app.workers.overheard import Silent
+from node.app.workers import messages
+from node.app.workers.heartbeats import NoHeartbeats
 from node.errors import HoldfastError, TargetFailed
 from node.rpc.errors import decode_error, encode_error
 from node.runtime.arena import Arena
@@ -30,7 +30,7 @@ _FORK_S = 0.05  # from the question for a worker to its first line of code
 
 
 class SimLine:
-    """node.app.workers.channel.Line: one end, in its life."""
+    """node.app.workers.channel.MessageChannel: one end, in its life."""
 
     def __init__(self, life: Life, handlers: Mapping[int, Callable[[bytes], Any]]) -> None:
         self.life = life
@@ -46,7 +46,7 @@ class SimLine:
         for arrive in early:
             self._send(arrive)
 
-    def ask(self, subject: int, payload: bytes = b"") -> asyncio.Future[bytes]:
+    def request(self, subject: int, payload: bytes = b"") -> asyncio.Future[bytes]:
         future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         if self.lost.done():
             future.set_exception(TargetFailed("the other process of this node has ended"))
@@ -55,7 +55,7 @@ class SimLine:
         self._send(lambda there: there.asked(subject, payload, self, future))
         return future
 
-    def tell(self, subject: int, payload: bytes = b"") -> None:
+    def notify(self, subject: int, payload: bytes = b"") -> None:
         self._send(lambda there: there.handlers[subject](payload))
 
     def close(self) -> None:
@@ -169,7 +169,7 @@ class SimSharedDrive:
 
 
 class SimHired:
-    """node.app.workers.workplace.Hired."""
+    """node.app.workers.environment.WorkerHandle."""
 
     def __init__(self, line: SimLine, life: Life) -> None:
         self.line, self.life = line, life
@@ -183,7 +183,7 @@ class SimHired:
 
 
 class SimWorkplace:
-    """node.app.workers.workplace.Workplace of one life of a node."""
+    """node.app.workers.environment.WorkerEnvironment of one life of a node."""
 
     def __init__(self, world: World, box: Box, life: Life, drives: list[SimDriveProcess]) -> None:
         self._world, self._box, self._life, self._drives = world, box, life, drives
@@ -191,29 +191,29 @@ class SimWorkplace:
     async def listen(self, _host: str, _port: int, _places: int) -> None:
         pass
 
-    async def give_way(self, _place: int) -> None:
+    async def suspend_listener(self, _place: int) -> None:
         pass
 
     def close(self) -> None:
         pass
 
-    async def hire(self, start: letters.Start, handlers: Mapping[int, Any]) -> SimHired:
+    async def spawn(self, start: messages.Start, handlers: Mapping[int, Any]) -> SimHired:
         box = self._box
-        life = Life(f"{box.name}/{start.place}")
+        life = Life(f"{box.name}/{start.index}")
         self._world.lives.append(life)
         here = SimLine(self._life, handlers)
         box.workers[life] = here
         life.after(_FORK_S, lambda: life.spawn(self._work(life, start, here), "worker"))
         return SimHired(here, life)
 
-    async def _work(self, life: Life, start: letters.Start, there: SimLine) -> None:
+    async def _work(self, life: Life, start: messages.Start, there: SimLine) -> None:
         world, box = self._world, self._box
         arena = Arena(start.arena_bytes, owner=start.number)
         shared = [SimSharedDrive(drive, life, start.number, arena) for drive in self._drives]
         by_path = {drive.path: each for drive, each in zip(box.drives, shared, strict=True)}
         machine = replace(
             world.machine(box, life),
-            pulse=Silent(),
+            heartbeats=NoHeartbeats(),
             drive=lambda path, _arena, _settings: by_path[path],
             peer_server=lambda _accept, _beat: NoPeers(),
             arena=lambda _size: arena,

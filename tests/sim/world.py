@@ -338,7 +338,7 @@ class World:
                 self.machine(box, life),
                 above=above,
                 ending=self._ending(box, life),
-                workplace=partial(SimWorkplace, self, box, life) if self.workers > 1 else None,
+                environment=partial(SimWorkplace, self, box, life) if self.workers > 1 else None,
             )
             await made.start()
             try:
@@ -380,7 +380,7 @@ class World:
             rng=SeededRng(f"{self.seed}/{box.name}/{box.starts}"),
             cpu=SimCpu(),
             wire=SimWire(self.network, life, box.name),
-            pulse=SimPulse(self.network, life, box.name),
+            heartbeats=SimPulse(self.network, life, box.name),
             drive=lambda path, arena, _settings: SimDriveProcess(
                 by_path[path], arena, life, unlink_after_s=keep_s
             ),
@@ -430,7 +430,7 @@ class World:
         found: list[str] = []
         for box in self.boxes.values():
             if not box.serving:
-                waits = box.node.forming.waiting_for if box.node is not None else ()
+                waits = box.node.bootstrap.waiting_for if box.node is not None else ()
                 found.append(f"{box.name} does not serve {waits}")
                 continue
             running = box.node

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from node.app.audited import Audited
+from node.app.audit import AuditMiddleware
 from node.config.settings import InvalidConfig, load
 from node.errors import Unavailable
 from node.limits import AUDIT_BATCH_BYTES, AUDIT_LINE_BYTES, AUDIT_WAITING_BYTES
@@ -203,7 +203,7 @@ async def test_a_deed_whose_client_has_gone_has_its_line_and_a_full_log_refuses(
 
     log, app = Log(), App()
     settings = SimpleNamespace(node="node1:9002", trusted_proxies=())
-    audited = Audited(app, log, SystemClock(), settings)  # type: ignore[arg-type]
+    audited = AuditMiddleware(app, log, SystemClock(), settings)  # type: ignore[arg-type]
     await ask("/")
     await ask("/health/live")
     (line,) = log.lines

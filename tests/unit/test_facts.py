@@ -103,6 +103,6 @@ def test_an_empty_drive_asks_for_help_only_where_it_is_left_out(
         checked_at=0.0,
     )
     node.gate = SimpleNamespace(local_drives=lambda: (drive,))
-    node.forming = SimpleNamespace(left_empty={1} if left_out else set())
+    node.bootstrap = SimpleNamespace(left_empty={1} if left_out else set())
     (told,) = StatusExchange(node).own().drives  # type: ignore[arg-type]
     assert told.state == said

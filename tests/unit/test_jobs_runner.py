@@ -45,7 +45,7 @@ async def test_what_is_not_due_is_not_run_and_a_question_that_fails_ends_no_job(
 
     clock, rng = Clock(), SystemRng()
     runner = Runner(Guard(clock, rng), clock, rng, SimpleNamespace(warning=note, exception=note))
-    runner.start(Job(name="events", pause_s=1.0, work=work, is_due=is_due))
+    runner.start(Job(name="events", interval_s=1.0, work=work, is_due=is_due))
     await told.wait()
     await runner.stop()
     failed = "a job failed unexpectedly"
@@ -54,8 +54,8 @@ async def test_what_is_not_due_is_not_run_and_a_question_that_fails_ends_no_job(
 
 @pytest.mark.parametrize("now", [0.0, 12.34, 99.999, 1e6 + 0.05])
 def test_pauses_of_different_lengths_end_on_common_ticks(now: float) -> None:
-    for pause_s in (0.1, 0.47, 2.0, 3.3):
-        taken_s = aligned_delay(now, pause_s)
+    for interval_s in (0.1, 0.47, 2.0, 3.3):
+        taken_s = aligned_delay(now, interval_s)
         ticks = (now + taken_s) / BACKGROUND_TICK_S
         assert abs(ticks - round(ticks)) < 1e-6
-        assert abs(taken_s - pause_s) <= BACKGROUND_TICK_S / 2 + 1e-6
+        assert abs(taken_s - interval_s) <= BACKGROUND_TICK_S / 2 + 1e-6

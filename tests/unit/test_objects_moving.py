@@ -55,7 +55,7 @@ async def move(world: ClusterWorld, bound_s: float = 900.0) -> None:
         while world.former_weights is not None:
             for node in world.up():
                 await world.spawn(node.life, node.engine.resolver.round())
-                await world.spawn(node.life, node.engine.mover.run_once())
+                await world.spawn(node.life, node.engine.rebalancer.run_once())
                 world.in_life(node.life, node.engine.gauge)
             await asyncio.sleep(MOVE_GRACE_S / 4)
 
@@ -231,8 +231,8 @@ def test_a_power_off_in_the_middle_of_the_moving_loses_nothing() -> None:
     async def story(world: ClusterWorld) -> None:
         data = await fill(world)
         world.place(1, 3)
-        mover = world.node(1)
-        turn = world.spawn(mover.life, mover.engine.mover.run_once())
+        rebalancer = world.node(1)
+        turn = world.spawn(rebalancer.life, rebalancer.engine.rebalancer.run_once())
         await asyncio.sleep(0.05)
         world.power_off(1)
         await asyncio.gather(turn, return_exceptions=True)
@@ -355,7 +355,7 @@ def test_what_clients_were_told_has_one_order_through_a_change(seed: int) -> Non
         victim = clients.rng.randrange(1, 5)
         for turn in range(12):
             for node in world.up():
-                world.spawn(node.life, node.engine.mover.run_once())
+                world.spawn(node.life, node.engine.rebalancer.run_once())
                 world.in_life(node.life, node.engine.gauge)
             await asyncio.sleep(clients.rng.uniform(1.0, 12.0))
             if turn == 4:
@@ -384,9 +384,9 @@ def test_before_the_first_placement_is_stored_heartbeats_say_nothing_impossible(
     """A pool has joined, the drives do not have it yet, and no placement was ever changed."""
 
     async def story(world: ClusterWorld) -> None:
-        mover = world.node(1).engine.mover
-        world.node(1).forming.is_stored = False
-        assert min(mover.publish().values()) == 0
+        rebalancer = world.node(1).engine.rebalancer
+        world.node(1).bootstrap.is_stored = False
+        assert min(rebalancer.publish().values()) == 0
 
     simulate(story)
 
@@ -440,7 +440,7 @@ def test_a_former_copy_stays_while_the_new_one_fails_its_checksums(
         with pytest.raises(TimeoutError):
             await move(world, 10 * MOVE_GRACE_S)
         assert live_keys(world, 0) == {"k"}
-        problems = [node.engine.mover.status.problem for node in world.up()]
+        problems = [node.engine.rebalancer.status.problem for node in world.up()]
         assert any("bucket/k: 0 of its new shards are verified" in text for text in problems)
 
     simulate(story, **SHAPE)

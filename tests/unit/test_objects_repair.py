@@ -140,7 +140,7 @@ async def prove(world: ClusterWorld, turns: int) -> RedundancyReport | None:
         for node in world.up():
             await world.spawn(node.life, node.engine.repairs.round())
             until = world.clock.monotonic() + 30
-            await world.spawn(node.life, node.engine.proof.run_once(until))
+            await world.spawn(node.life, node.engine.completion_check.run_once(until))
         await asyncio.sleep(5.0)
     return world.node(1).engine.census.last
 

@@ -32,16 +32,16 @@ def test_a_drive_that_waits_is_named_only_when_the_others_had_their_time():
 
     async def story():
         clock = LoopClock()
-        renewer = RollbackRecovery(cluster, gate, renew, clock, Log())
-        await renewer.run_once()
-        assert not renewer.stuck and not renewed
+        rollback_recovery = RollbackRecovery(cluster, gate, renew, clock, Log())
+        await rollback_recovery.run_once()
+        assert not rollback_recovery.stuck and not renewed
         await clock.sleep(ROLLBACK_WARN_AFTER_S)
-        await renewer.run_once()
-        assert list(renewer.stuck) == ["/a"]
-        assert "only 3 drives" in renewer.stuck["/a"]
-        assert "`holdfast drive accept`" in renewer.stuck["/a"]
+        await rollback_recovery.run_once()
+        assert list(rollback_recovery.stuck) == ["/a"]
+        assert "only 3 drives" in rollback_recovery.stuck["/a"]
+        assert "`holdfast drive accept`" in rollback_recovery.stuck["/a"]
         online.add(4)
-        await renewer.run_once()
-        assert not renewer.stuck and renewed == ["/a"]
+        await rollback_recovery.run_once()
+        assert not rollback_recovery.stuck and renewed == ["/a"]
 
     run_virtual(story())

@@ -131,14 +131,14 @@ def _migrations(node: ApiHost, s3: S3App) -> Migrations:
     engine = node.ready_engine()
     from node.migration.admin import Migrations  # with the console's models
 
-    there = engine.migration
+    migration = engine.migration
     return Migrations(
         engine.objects,
-        there.job_store,
-        there.sources,
+        migration.job_store,
+        migration.sources,
         s3.services,
         engine.pools.below,
         node.clock,
-        create_key=there.create_key,
-        wake=there.worker.wake,
+        create_key=migration.create_key,
+        wake=migration.worker.wake,
     )

@@ -10,7 +10,7 @@ from locks.driver import LockService
 from locks.messages import Owner
 from locks.policy import LockPolicy
 from node.app.host import Host
-from node.app.workers.owners import LOCK_SERVICE_OWNERS, first_owner
+from node.app.workers.lock_owners import LOCK_SERVICE_OWNERS, first_owner
 from node.buckets.documents import Documents
 from node.buckets.listing import Lister
 from node.buckets.registry import BucketRegistry
@@ -111,7 +111,7 @@ def build_data_path(node: Host, cluster: Cluster, lock_service: LockService) -> 
         node.settings.region,
         node.guard,
         node.metrics.identity,
-        node.tell_of_bucket,
+        node.notify_bucket_change,
     )
     return DataPath(
         cluster=cluster,

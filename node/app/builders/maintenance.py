@@ -27,7 +27,7 @@ _TOPOLOGY_LOCK = "cluster/shape"
 
 
 def build_repair(
-    node: Host, path: DataPath, pause: PauseSwitch, pace: Throttle
+    node: Host, path: DataPath, pause: PauseSwitch, throttle: Throttle
 ) -> tuple[RepairQueue, RedundancyScanner, CompletionCheck]:
     log = get_logger("holdfast.repair")
     repairs = RepairQueue(
@@ -39,23 +39,23 @@ def build_repair(
         node.metrics.repair,
         log,
         pause,
-        pace,
+        throttle,
     )
-    census = RedundancyScanner(path.cluster, node.gate, pace)
+    redundancy_scanner = RedundancyScanner(path.cluster, node.gate, throttle)
     return (
         repairs,
-        census,
+        redundancy_scanner,
         CompletionCheck(
-            path.cluster, census, repairs, node.facts.filling, node.metrics.repair, log
+            path.cluster, redundancy_scanner, repairs, node.facts.filling, node.metrics.repair, log
         ),
     )
 
 
 def build_rebuild(
-    node: Host, path: DataPath, pause: PauseSwitch, pace: Throttle
+    node: Host, path: DataPath, pause: PauseSwitch, throttle: Throttle
 ) -> tuple[DriveRebuilder, RollbackRecovery]:
     log = get_logger("holdfast.fill")
-    rebuilder = DriveRebuilder(path.cluster, node.gate, path.repairer, log, pause, pace)
+    rebuilder = DriveRebuilder(path.cluster, node.gate, path.repairer, log, pause, throttle)
     return rebuilder, RollbackRecovery(
         path.cluster,
         node.gate,
@@ -65,7 +65,9 @@ def build_rebuild(
     )
 
 
-def build_rebalancer(node: Host, path: DataPath, pause: PauseSwitch, pace: Throttle) -> Rebalancer:
+def build_rebalancer(
+    node: Host, path: DataPath, pause: PauseSwitch, throttle: Throttle
+) -> Rebalancer:
     def expected_keys(view: SetView) -> int:
         drives = (d for d in node.gate.local_drives() if d.drive_id in view.drive_of)
         return max((d.usage.keys_estimate for d in drives if d.usage is not None), default=0)
@@ -78,11 +80,11 @@ def build_rebalancer(node: Host, path: DataPath, pause: PauseSwitch, pace: Throt
         path.buckets,
         path.relocator,
         pause,
-        pace,
+        throttle,
         get_logger("holdfast.rebalance"),
         expected_keys,
-        lambda revision: node.forming.end_of_move(revision),
-        lambda: node.forming.is_stored,
+        lambda revision: node.bootstrap.end_of_move(revision),
+        lambda: node.bootstrap.is_stored,
     )
 
 
@@ -100,7 +102,7 @@ def build_pools(node: Host, lock_service: LockService) -> PoolManager:
 
     return PoolManager(
         settings=node.settings,
-        forming=node.forming,
+        bootstrap=node.bootstrap,
         access=node.drives,
         members=node.membership,
         shake_hands=lambda peer, deadline: node.handshake.shake_hands(

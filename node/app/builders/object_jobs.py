@@ -19,7 +19,7 @@ from node.remote_s3.client import Endpoints
 
 
 def build_lifecycle(
-    node: Host, path: DataPath, objects: ObjectStore, endpoints: Endpoints, pace: Throttle
+    node: Host, path: DataPath, objects: ObjectStore, endpoints: Endpoints, throttle: Throttle
 ) -> tuple[ColdStorage, Lifecycle]:
     cold = ColdStorage(
         path.cluster,
@@ -28,7 +28,7 @@ def build_lifecycle(
         path.lister,
         endpoints,
         node.settings.storage_classes,
-        pace,
+        throttle,
         node.rng,
         get_logger("holdfast.lifecycle"),
         node.settings.lifecycle_day_s,
@@ -38,7 +38,7 @@ def build_lifecycle(
         objects,
         cold,
         path.documents,
-        pace,
+        throttle,
         node.metrics.buckets,
         get_logger("holdfast.lifecycle"),
         node.settings.lifecycle_day_s,
@@ -46,7 +46,7 @@ def build_lifecycle(
 
 
 def build_inventories(
-    node: Host, path: DataPath, objects: ObjectStore, pace: Throttle
+    node: Host, path: DataPath, objects: ObjectStore, throttle: Throttle
 ) -> InventoryJob:
     return InventoryJob(
         path.cluster,
@@ -54,7 +54,7 @@ def build_inventories(
         path.documents,
         path.lister,
         objects.cases.deletes.object_lock,
-        pace,
+        throttle,
         node.cpu,
         node.rng,
         node.metrics.buckets,
@@ -79,7 +79,7 @@ def build_notifications(node: Host, path: DataPath) -> Delivery:
 
 
 def build_replication(
-    node: Host, path: DataPath, objects: ObjectStore, replicator: Replicator, pace: Throttle
+    node: Host, path: DataPath, objects: ObjectStore, replicator: Replicator, throttle: Throttle
 ) -> tuple[Delivery, Resync]:
     log, walks = get_logger("holdfast.replication"), objects.cases.events.walks
     replication = Delivery(
@@ -91,4 +91,6 @@ def build_replication(
         node.metrics.replication,
         log,
     )
-    return replication, Resync(path.cluster, objects, walks, path.lister, replication, pace, log)
+    return replication, Resync(
+        path.cluster, objects, walks, path.lister, replication, throttle, log
+    )

@@ -20,34 +20,34 @@ from node.errors import TargetFailed
 from node.limits import MIB
 from node.rpc.errors import decode_error, encode_error
 
-CREW_MESSAGES_BYTES = 64 * MIB  # between a node's own process and a worker, not taken yet
+MAX_UNSENT_BYTES = 64 * MIB  # between a node's own process and a worker, not taken yet
 
-Answer = bytes | Awaitable[bytes]
-Handler = Callable[[bytes], Answer]
+Response = bytes | Awaitable[bytes]
+Handler = Callable[[bytes], Response]
 
 _HEAD = struct.Struct("<IIBB")
 
 
-class Line(Protocol):
+class MessageChannel(Protocol):
     """One end of what two processes of a node say to each other. `lost`: the other one has ended."""
 
     lost: asyncio.Future[None]
 
-    def ask(self, subject: int, payload: bytes = b"") -> asyncio.Future[bytes]: ...
+    def request(self, subject: int, payload: bytes = b"") -> asyncio.Future[bytes]: ...
 
-    def tell(self, subject: int, payload: bytes = b"") -> None: ...
+    def notify(self, subject: int, payload: bytes = b"") -> None: ...
 
     def close(self) -> None: ...
 
 
 class _Kind(enum.IntEnum):
-    ASK = 0
-    TELL = 1
-    ANSWER = 2
+    REQUEST = 0
+    NOTIFY = 1
+    RESPONSE = 2
     FAILED = 3
 
 
-class Channel(asyncio.Protocol):
+class SocketChannel(asyncio.Protocol):
     """Line, over a socket. `handlers`: who answers or hears what the other side says, by subject."""
 
     def __init__(self, handlers: Mapping[int, Handler]) -> None:
@@ -62,24 +62,26 @@ class Channel(asyncio.Protocol):
         self._tasks: set[asyncio.Future[bytes]] = set()
 
     @classmethod
-    async def over(cls, connection: socket.socket, handlers: Mapping[int, Handler]) -> Channel:
+    async def over(
+        cls, connection: socket.socket, handlers: Mapping[int, Handler]
+    ) -> SocketChannel:
         """The end that has this socket."""
         loop = asyncio.get_running_loop()
         _, channel = await loop.create_unix_connection(lambda: cls(handlers), sock=connection)
         return channel
 
-    def ask(self, subject: int, payload: bytes = b"") -> asyncio.Future[bytes]:
+    def request(self, subject: int, payload: bytes = b"") -> asyncio.Future[bytes]:
         future: asyncio.Future[bytes] = self._loop.create_future()
         if self.lost.done():
             future.set_exception(TargetFailed("the other process of this node has ended"))
             return future
         self._next_id = (self._next_id + 1) & 0xFFFFFFFF
         self._waiting[self._next_id] = future
-        self._put(self._next_id, _Kind.ASK, subject, payload)
+        self._put(self._next_id, _Kind.REQUEST, subject, payload)
         return future
 
-    def tell(self, subject: int, payload: bytes = b"") -> None:
-        self._put(0, _Kind.TELL, subject, payload)
+    def notify(self, subject: int, payload: bytes = b"") -> None:
+        self._put(0, _Kind.NOTIFY, subject, payload)
 
     def close(self) -> None:
         if self._transport is not None:
@@ -99,7 +101,7 @@ class Channel(asyncio.Protocol):
         if transport is None or transport.is_closing():
             return
         transport.write(b"".join(out))
-        if transport.get_write_buffer_size() > CREW_MESSAGES_BYTES:
+        if transport.get_write_buffer_size() > MAX_UNSENT_BYTES:
             transport.abort()  # whoever takes nothing any more is as good as gone
 
     # ---- in ------------------------------------------------------------------------------------------
@@ -131,38 +133,38 @@ class Channel(asyncio.Protocol):
             self._take(*message)
 
     def _take(self, message_id: int, kind: int, subject: int, payload: bytes) -> None:
-        if kind == _Kind.ASK:
-            self._answer(message_id, subject, payload)
-        elif kind == _Kind.TELL:
+        if kind == _Kind.REQUEST:
+            self._respond(message_id, subject, payload)
+        elif kind == _Kind.NOTIFY:
             self._handlers[subject](payload)
         elif (future := self._waiting.pop(message_id, None)) is not None and not future.done():
-            if kind == _Kind.ANSWER:
+            if kind == _Kind.RESPONSE:
                 future.set_result(payload)
             else:
                 name, _, detail = payload.decode().partition("\n")
                 future.set_exception(decode_error("this node", name, detail))
 
-    def _answer(self, message_id: int, subject: int, payload: bytes) -> None:
+    def _respond(self, message_id: int, subject: int, payload: bytes) -> None:
         try:
             answer = self._handlers[subject](payload)
         except Exception as error:  # the chokepoint: whatever a handler raises becomes an answer
             self._fail(message_id, error)
             return
         if isinstance(answer, bytes):
-            self._put(message_id, _Kind.ANSWER, 0, answer)
+            self._put(message_id, _Kind.RESPONSE, 0, answer)
             return
         pending = asyncio.ensure_future(answer)
         self._tasks.add(pending)
-        pending.add_done_callback(lambda done: self._answered(message_id, done))
+        pending.add_done_callback(lambda done: self._on_handler_done(message_id, done))
 
-    def _answered(self, message_id: int, done: asyncio.Future[bytes]) -> None:
+    def _on_handler_done(self, message_id: int, done: asyncio.Future[bytes]) -> None:
         self._tasks.discard(done)
         if done.cancelled():
             self._fail(message_id, TargetFailed("the question was given up"))
         elif (error := done.exception()) is not None:
             self._fail(message_id, error)
         else:
-            self._put(message_id, _Kind.ANSWER, 0, done.result())
+            self._put(message_id, _Kind.RESPONSE, 0, done.result())
 
     def _fail(self, message_id: int, error: BaseException) -> None:
         self._put(message_id, _Kind.FAILED, 0, "\n".join(encode_error(error)).encode())

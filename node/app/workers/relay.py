@@ -8,12 +8,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from node.app.workers.letters import (
-    Answered,
-    Relayed,
+from node.app.workers.messages import (
+    RelayedRequest,
+    RelayedResponse,
     Subject,
-    decode_answered,
     decode_relayed,
+    decode_response,
     encode,
 )
 from node.errors import HoldfastError, Shed
@@ -21,9 +21,9 @@ from node.guard.bulkhead import Bulkhead
 from node.http.asgi import STALLED, TLS, Message, Receive, Scope, Send, with_receive_timeout
 from node.limits import FORMS_AT_ONCE, FORMS_WAITING
 
-RELAY_S = 60.0  # for what the node's own process answers in a worker's place
+RELAY_TIMEOUT_S = 60.0  # for what the node's own process answers in a worker's place
 _UNAVAILABLE = b"the node is busy, or stopping"
-_REFUSED = Answered(
+_REFUSED = RelayedResponse(
     503,
     ((b"Content-Type", b"text/plain"), (b"Content-Length", b"%d" % len(_UNAVAILABLE))),
     _UNAVAILABLE,
@@ -35,33 +35,33 @@ class Relay:
 
     def __init__(
         self,
-        ask: Callable[[int, bytes], asyncio.Future[bytes]],
+        request: Callable[[int, bytes], asyncio.Future[bytes]],
         takes: Callable[[Scope], bool] = lambda _scope: True,
-        most_bytes: int = 0,
+        max_bytes: int = 0,
     ) -> None:
-        """`most_bytes`: of a body that anybody would look at."""
+        """`max_bytes`: of a body that anybody would look at."""
         self.takes = takes
-        self._ask = ask
-        self._most_bytes = most_bytes
-        self._places = Bulkhead("requests to the node itself", FORMS_AT_ONCE, FORMS_WAITING)
+        self._request = request
+        self._max_bytes = max_bytes
+        self._bulkhead = Bulkhead("requests to the node itself", FORMS_AT_ONCE, FORMS_WAITING)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if not self._most_bytes:
+        if not self._max_bytes:
             await self._pass_on(scope, b"", "", send)
             return
         try:
-            await self._places.enter()
+            await self._bulkhead.enter()
         except Shed:
-            await _say(_REFUSED, send)
+            await _send_response(_REFUSED, send)
             return
         try:
-            body, ending = await _whole(with_receive_timeout(receive), self._most_bytes)
+            body, ending = await _read_body(with_receive_timeout(receive), self._max_bytes)
             await self._pass_on(scope, body, ending, send)
         finally:
-            self._places.leave()
+            self._bulkhead.leave()
 
     async def _pass_on(self, scope: Scope, body: bytes, ending: str, send: Send) -> None:
-        relayed = Relayed(
+        relayed = RelayedRequest(
             method=scope["method"],
             path=scope["path"],
             raw_path=scope["raw_path"],
@@ -75,20 +75,20 @@ class Relay:
             ending=ending,
         )
         try:
-            async with asyncio.timeout(RELAY_S):
-                answered = decode_answered(await self._ask(Subject.RELAY, encode(relayed)))
+            async with asyncio.timeout(RELAY_TIMEOUT_S):
+                response = decode_response(await self._request(Subject.RELAY, encode(relayed)))
         except (HoldfastError, TimeoutError):
-            answered = _REFUSED
-        await _say(answered, send)
+            response = _REFUSED
+        await _send_response(response, send)
 
 
-async def _say(answered: Answered, send: Send) -> None:
-    headers = list(answered.headers)
-    await send({"type": "http.response.start", "status": answered.status, "headers": headers})
-    await send({"type": "http.response.body", "body": answered.body, "more_body": False})
+async def _send_response(response: RelayedResponse, send: Send) -> None:
+    headers = list(response.headers)
+    await send({"type": "http.response.start", "status": response.status, "headers": headers})
+    await send({"type": "http.response.body", "body": response.body, "more_body": False})
 
 
-async def _whole(receive: Receive, most_bytes: int) -> tuple[bytes, str]:
+async def _read_body(receive: Receive, max_bytes: int) -> tuple[bytes, str]:
     """The body, as far as anybody may want it; and "", or the type of the message that ended it early."""
     body = bytearray()
     while True:
@@ -98,7 +98,7 @@ async def _whole(receive: Receive, most_bytes: int) -> tuple[bytes, str]:
         body += message.get("body", b"")
         if not message.get("more_body", False):
             return bytes(body), ""
-        if len(body) > most_bytes:
+        if len(body) > max_bytes:
             return bytes(body), STALLED  # it is refused for its length before anybody gets so far
 
 
@@ -139,4 +139,4 @@ async def answer(app: Callable[[Scope, Receive, Send], Awaitable[None]], payload
             body.extend(message.get("body", b""))
 
     await app(scope, receive, send)
-    return encode(Answered(status, headers, bytes(body)))
+    return encode(RelayedResponse(status, headers, bytes(body)))

@@ -25,23 +25,25 @@ _CLAIM = re.compile(
 )
 
 
-def make_log(settings: Settings, post: Any, clock: Clock, metrics: Metrics) -> AuditLog | None:
+def build_audit_log(
+    settings: Settings, post: Any, clock: Clock, metrics: Metrics
+) -> AuditLog | None:
     """None where none is wanted. ConfigError where it cannot be."""
     if settings.audit is None:
         return None
     address = settings.audit.value
     if address.startswith("/"):
-        place: PlainFile | Outbox = PlainFile(Path(address))
+        destination: PlainFile | Outbox = PlainFile(Path(address))
         send = None
     else:
         assert settings.audit_outbox is not None
         try:
-            place = Outbox(Path(settings.audit_outbox))
+            destination = Outbox(Path(settings.audit_outbox))
         except OSError as error:
             raise ConfigError(f"HOLDFAST_AUDIT_OUTBOX cannot be used: {error}") from error
         send = to_syslog(address) if address.startswith("syslog:") else to_webhook(address, post)
     return AuditLog(
-        place,
+        destination,
         send,
         refuses=settings.audit_when_full == "refuse",
         clock=clock,
@@ -50,7 +52,7 @@ def make_log(settings: Settings, post: Any, clock: Clock, metrics: Metrics) -> A
     )
 
 
-class Lines(Protocol):
+class AuditSink(Protocol):
     """Who takes the lines of requests: AuditLog, or in a worker its node (node.app.worker). `refuses`: while `full`."""
 
     refuses: bool
@@ -65,10 +67,10 @@ class Lines(Protocol):
     async def stop(self) -> None: ...
 
 
-class Audited:
+class AuditMiddleware:
     """An ASGI application whose requests are noted; it has whatever else `app` has."""
 
-    def __init__(self, app: App, log: Lines, clock: Clock, settings: Settings) -> None:
+    def __init__(self, app: App, log: AuditSink, clock: Clock, settings: Settings) -> None:
         self._app = app
         self._log = log
         self._clock = clock
@@ -84,7 +86,7 @@ class Audited:
             await _refuse(send)
             return
         began, headers = self._clock.monotonic(), dict(scope["headers"])
-        deed = Deed(
+        record = Deed(
             time=datetime.fromtimestamp(self._clock.now(), UTC).isoformat(timespec="milliseconds"),
             node=self._settings.node,
             client=sender(scope, self._settings.trusted_proxies)[0],
@@ -93,20 +95,20 @@ class Audited:
             agent=headers.get(b"user-agent", b"").decode("latin-1"),
         )
         length = headers.get(b"content-length", b"")
-        deed.received_bytes = int(length) if length.isdigit() and len(length) < 19 else 0
-        token = audit.present.set(deed)
+        record.received_bytes = int(length) if length.isdigit() and len(length) < 19 else 0
+        token = audit.present.set(record)
         try:
             await self._app(scope, receive, send)
         finally:
             audit.present.reset(token)
-            if audit.is_one(deed):
-                deed.seconds = round(self._clock.monotonic() - began, 6)
-                if not deed.who:
+            if audit.is_one(record):
+                record.seconds = round(self._clock.monotonic() - began, 6)
+                if not record.who:
                     claim = _CLAIM.search(
                         headers.get(b"authorization", b"") or scope["query_string"]
                     )
-                    deed.key, deed.claimed = (claim[1].decode(), True) if claim else ("", False)
-                self._log.note(audit.line_of(deed))
+                    record.key, record.claimed = (claim[1].decode(), True) if claim else ("", False)
+                self._log.note(audit.line_of(record))
 
 
 async def _refuse(send: Send) -> None:

@@ -7,12 +7,14 @@ from collections.abc import Callable, Sequence
 from node.runtime.ports import HeartbeatSender
 
 
-class Overheard:
-    """node.runtime.ports.HeartbeatSender: another one, and `heard(peer, beat, round trip)` for each answer."""
+class ForwardingHeartbeats:
+    """node.runtime.ports.HeartbeatSender: another one, and `forward(peer, beat, round trip)` for each answer."""
 
-    def __init__(self, pulse: HeartbeatSender, heard: Callable[[str, bytes, float], None]) -> None:
-        self._pulse = pulse
-        self._heard = heard
+    def __init__(
+        self, sender: HeartbeatSender, forward: Callable[[str, bytes, float], None]
+    ) -> None:
+        self._sender = sender
+        self._forward = forward
 
     def start(
         self,
@@ -23,18 +25,18 @@ class Overheard:
     ) -> None:
         def both(peer: str, beat: bytes, rtt_s: float) -> None:
             answered(peer, beat, rtt_s)
-            self._heard(peer, beat, rtt_s)
+            self._forward(peer, beat, rtt_s)
 
-        self._pulse.start(peers, interval_s, make, both)
+        self._sender.start(peers, interval_s, make, both)
 
     def kick(self, peer: str) -> None:
-        self._pulse.kick(peer)
+        self._sender.kick(peer)
 
     def stop(self) -> None:
-        self._pulse.stop()
+        self._sender.stop()
 
 
-class Silent:
+class NoHeartbeats:
     """Of a worker: its node speaks for it."""
 
     def start(self, *_: object) -> None:

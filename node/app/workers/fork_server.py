@@ -18,14 +18,14 @@ import traceback
 from collections.abc import Callable, Sequence
 
 _DESCRIPTORS = 8
-_LETTER_BYTES = 4096
+_MESSAGE_BYTES = 4096
 _DEATH_SIGNAL, _NAME = 1, 15  # PR_SET_PDEATHSIG, PR_SET_NAME of prctl(2)
 
 # A worker's whole life: what the node wrote to it, and the descriptors that came along.
 Work = Callable[[bytes, list[int]], None]
 
 
-class Nursery:
+class ForkServer:
     """The node's end. Make it before anything starts a thread."""
 
     def __init__(self, work: Work) -> None:
@@ -33,37 +33,37 @@ class Nursery:
         node = os.getpid()
         if os.fork() == 0:
             self._socket.close()
-            _forever(theirs, node, work)
+            _serve(theirs, node, work)
         theirs.close()
         self._socket.setblocking(False)
 
-    def hire(self, letter: bytes, descriptors: Sequence[int]) -> None:
+    def spawn(self, message: bytes, descriptors: Sequence[int]) -> None:
         """Starts a worker. ConnectionError: the nursery is gone, and no worker will ever come."""
-        socket.send_fds(self._socket, [letter], list(descriptors))
+        socket.send_fds(self._socket, [message], list(descriptors))
 
     def close(self) -> None:
         """It ends, and with it the workers that are left."""
         self._socket.close()
 
 
-def _forever(asked: socket.socket, node: int, work: Work) -> None:
+def _serve(connection: socket.socket, node: int, work: Work) -> None:
     """The nursery's process."""
     try:
-        _belong_to(node, "holdfast-crew")
+        _exit_with_parent(node, "holdfast-crew")
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # who has ended leaves nothing behind
         for number in (signal.SIGINT, signal.SIGTERM):  # the node tells when it is time
             signal.signal(number, signal.SIG_IGN)
         gc.freeze()  # a collection would copy the pages of all that is shared
         me = os.getpid()
         while True:
-            letter, descriptors, _, _ = socket.recv_fds(asked, _LETTER_BYTES, _DESCRIPTORS)
-            if not letter:
+            message, descriptors, _, _ = socket.recv_fds(connection, _MESSAGE_BYTES, _DESCRIPTORS)
+            if not message:
                 break
             if _fork() == 0:
-                asked.close()
-                _belong_to(me, "holdfast-worker")
+                connection.close()
+                _exit_with_parent(me, "holdfast-worker")
                 signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-                work(letter, descriptors)
+                work(message, descriptors)
                 break
             for descriptor in descriptors:
                 os.close(descriptor)
@@ -82,7 +82,7 @@ def _fork() -> int:
         return -1
 
 
-def _belong_to(parent: int, name: str) -> None:
+def _exit_with_parent(parent: int, name: str) -> None:
     """This process ends when its parent does, however that ends."""
     with contextlib.suppress(OSError, AttributeError):
         prctl = ctypes.CDLL(None).prctl

@@ -22,36 +22,36 @@ class Subject(enum.IntEnum):
     # by both
     BUCKET = 5  # what is remembered of a bucket is old
     # asked or told by the node
-    NEWS = 6
-    SHAPE = 7
+    STATE = 6
+    FORMAT = 7
     IDENTITY = 8  # a version of the identities is there: apply it
     STOP = 9
 
 
 class Start(msgspec.Struct, array_like=True, frozen=True):
-    """To the nursery. `number` is no other process's of this node, ever; `place`: whose place it takes, from 1."""
+    """To the nursery. `number` is no other process's of this node, ever; `index`: whose place it takes, from 1."""
 
     number: int
-    place: int
+    index: int
     incarnation: int
     arena_bytes: int
-    at_once: bool  # it listens before it knows the cluster: the node does not know it either
+    listen_early: bool  # it listens before it knows the cluster: the node does not know it either
     keks: tuple[bytes, ...] = ()  # of the identities, which take long to find
 
 
 Written = tuple[tuple[int, bytes, bytes, bool], ...]  # set, key, epoch, whether it is an object
 
 
-class News(msgspec.Struct, array_like=True, frozen=True):
-    """Ten times a second. `beats`: heartbeats of peers: who answered with it, if one did; it; the round trip."""
+class StateUpdate(msgspec.Struct, array_like=True, frozen=True):
+    """Ten times a second. `heartbeats`: heartbeats of peers: who answered with it, if one did; it; the round trip."""
 
-    beats: tuple[tuple[str, bytes, float], ...]
+    heartbeats: tuple[tuple[str, bytes, float], ...]
     identity: int  # the version that the node has
     written: Written
     audit_full: bool  # the audit log takes no more lines
 
 
-class Shape(msgspec.Struct, array_like=True, frozen=True):
+class FormatUpdate(msgspec.Struct, array_like=True, frozen=True):
     """`format`: of the cluster (node.drives.format); `left_out`: drives of this node that are none of it."""
 
     format: bytes
@@ -76,7 +76,7 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
     requests: tuple[TracedRequest, ...]
 
 
-class Relayed(msgspec.Struct, array_like=True, frozen=True):
+class RelayedRequest(msgspec.Struct, array_like=True, frozen=True):
     """A client's request for the node's own process, by its ASGI scope. `ending`: why the body is cut short."""
 
     method: str
@@ -92,7 +92,7 @@ class Relayed(msgspec.Struct, array_like=True, frozen=True):
     ending: str
 
 
-class Answered(msgspec.Struct, array_like=True, frozen=True):
+class RelayedResponse(msgspec.Struct, array_like=True, frozen=True):
     status: int
     headers: tuple[tuple[bytes, bytes], ...]
     body: bytes
@@ -100,9 +100,9 @@ class Answered(msgspec.Struct, array_like=True, frozen=True):
 
 encode = msgspec.msgpack.Encoder().encode
 decode_start = msgspec.msgpack.Decoder(Start).decode
-decode_news = msgspec.msgpack.Decoder(News).decode
-decode_shape = msgspec.msgpack.Decoder(Shape).decode
+decode_state_update = msgspec.msgpack.Decoder(StateUpdate).decode
+decode_format_update = msgspec.msgpack.Decoder(FormatUpdate).decode
 decode_report = msgspec.msgpack.Decoder(Report).decode
-decode_relayed = msgspec.msgpack.Decoder(Relayed).decode
-decode_answered = msgspec.msgpack.Decoder(Answered).decode
+decode_relayed = msgspec.msgpack.Decoder(RelayedRequest).decode
+decode_response = msgspec.msgpack.Decoder(RelayedResponse).decode
 decode_written = msgspec.msgpack.Decoder(Written).decode
