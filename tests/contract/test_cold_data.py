@@ -46,7 +46,7 @@ def node() -> Iterator[OneNode]:
 
 @pytest.fixture(autouse=True, scope="module")
 def restless() -> Iterator[None]:
-    with mock.patch("node.object_jobs.lifecycle.LIFECYCLE_LOOK_S", 0.0):
+    with mock.patch("node.object_jobs.lifecycle.LIFECYCLE_INTERVAL_S", 0.0):
         yield
 
 

@@ -111,7 +111,7 @@ class Operator:
 
 @pytest.fixture(autouse=True)
 def restless(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.migration.worker.MIGRATION_LOOK_S", 0.0)
+    monkeypatch.setattr("node.migration.worker.MIGRATION_POLL_INTERVAL_S", 0.0)
 
 
 @pytest.fixture(scope="module")

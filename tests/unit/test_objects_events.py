@@ -137,7 +137,7 @@ def test_writes_one_after_another_at_changing_nodes_are_told_in_that_order(
     async def story(world: Hooked) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         delivery = world.node(1).engine.delivery
-        monkeypatch.setattr("node.object_jobs.delivery.EVENTS_AT_ONCE", 1)
+        monkeypatch.setattr("node.object_jobs.delivery.EVENTS_CONCURRENCY", 1)
         documents = world.node(1).engine.data_path.documents
         monkeypatch.setattr(documents, "read", slowly(documents.read))
         etags: list[str] = []

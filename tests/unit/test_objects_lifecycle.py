@@ -178,7 +178,7 @@ def test_an_object_that_was_written_anew_since_it_was_listed_stays() -> None:
 def test_another_node_goes_on_where_one_lost_power_and_none_works_while_a_drive_is_away(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("node.object_jobs.lifecycle.EXPIRED_TOGETHER", 3)
+    monkeypatch.setattr("node.object_jobs.lifecycle.EXPIRATION_BATCH", 3)
 
     async def story(world: ClusterWorld) -> None:
         await bucket(world, rule("<Expiration><Days>1</Days></Expiration>"))
