@@ -198,7 +198,8 @@ class ClusterView:
         fan_out: FanOut[str, Reply] = FanOut()
         for server in membership.alive():
             call = locks.transport.call(server, ForceRelease(resource), LOCK_ATTEMPT_S)
-            fan_out.add(server, asyncio.ensure_future(call))
+            task = asyncio.ensure_future(call)
+            fan_out.add(server, task)
         await fan_out.all_but(membership.is_quiet)
         return True
 
