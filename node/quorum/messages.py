@@ -1,4 +1,4 @@
-"""Defines the messages between coordinators and set members (RPC methods PREPARE, COMMIT, FINISH and VERBS).
+"""Defines the messages between coordinators and set members (RPCs PREPARE, COMMIT, FINISH and DRIVE_OPS).
 
 A request lists drives of one node, and the response has one encoded node.protocol.drive_ops reply per drive, in the
 same order. Operations and records travel as bytes that the member passes on without decoding.

@@ -272,7 +272,7 @@ async def never(_context, _payload):
     await asyncio.Event().wait()
 
 async def main():
-    callee = Callee(handlers={Method.VERBS: echo, Method.COMMIT: never})
+    callee = Callee(handlers={Method.DRIVE_OPS: echo, Method.COMMIT: never})
     await callee.start(int(sys.argv[1]))
     print(callee.port, flush=True)
     await asyncio.Event().wait()

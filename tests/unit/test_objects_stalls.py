@@ -129,7 +129,7 @@ def test_a_reader_does_not_wait_for_who_answered_and_then_went_dark() -> None:
         def lose(sender: str, target: str, what: str) -> bool:
             if what == "COMMIT":
                 return True
-            if (target, what) != (three, "VERBS answer"):
+            if (target, what) != (three, "DRIVE_OPS answer"):
                 return False
             if sender == four:
                 asyncio.get_running_loop().call_later(2 * HOP_S, world.power_off, 4)

@@ -158,7 +158,7 @@ class Supervisor:
             except OSError as error:
                 self._log.error("no worker can be started", worker=slot.index, reason=str(error))
                 if isinstance(error, BrokenPipeError | ConnectionError):  # nor ever will be
-                    self._node.ending.request(restart=True)
+                    self._node.ending.ask(restart=True)
                     return
             if self._stopping:
                 return
