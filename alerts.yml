@@ -1,26 +1,25 @@
-# Alerts for Holdfast. Every rule can be reached by a fault, and the comment above it names the one of the
-# laboratory (chaos/lab) that fires it; tests/cluster/test_alerts_fire.py lets a real Prometheus see power-offs.
-# monitoring/alerts_test.yml has a case in which it fires and one in which it stays silent. docs/ALERTS.md
-# has a heading for each.
+# Prometheus alert rules for Holdfast. Each node also evaluates this file on its own metrics for the console, so
+# expressions must stay within the PromQL subset of node/observe/promql.py (except AllNodesDown).
 #
-# Expressions expect a scrape every 15 s or more often. A breaker probes its peer now and then, which is
-# "half-open" for a moment; so rules look at the highest state of the last minute, not at one sample.
+# The comment above each rule names a fault that triggers it. Each rule has a runbook in docs/ALERTS.md, and a firing
+# and a non-firing case in monitoring/alerts_test.yml.
+#
+# The rules expect a scrape at least every 15 s. An open circuit breaker is briefly half-open while it probes its peer,
+# so rules use its highest state of the last minute.
 groups:
-  # ---- the nine of the specification -----------------------------------------------------------------------
   - name: holdfast-specification
     rules:
-      # Fault: two of four nodes lose power while a script goes on changing users on the others: each change
-      # ends, after its retries, without the lock.
+      # Fault: two of four nodes lose power while a script keeps changing users on the others.
       - alert: IAMLockTimeoutHigh
         expr: sum by (job) (rate(rustfs_config_lock_timeouts_total{operation="iam"}[5m])) > 0.1
         for: 2m
         labels: {severity: critical, component: identity}
         annotations:
-          summary: Changes of users and policies do not get their lock
+          summary: IAM changes are timing out on their lock
           description: >-
-            {{ $value | humanize }} identity locks per second were given up after all retries (limit 0.1). Users,
-            keys and policies cannot be changed; signing in and access go on from memory.
-          remediation: Bring back nodes until more than half of them are up, then repeat the changes.
+            {{ $value | humanize }} identity locks per second failed after all retries (threshold 0.1). Users, keys and
+            policies cannot be changed; authentication and authorization continue from memory.
+          remediation: Restore nodes until more than half are online, then repeat the changes.
           runbook: docs/ALERTS.md#iamlocktimeouthigh
 
       # Fault: two of four nodes lose power.
@@ -34,42 +33,41 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach {{ $value }} of its peers"
           description: >-
-            The circuit breakers of {{ $value }} peers are open on {{ $labels.instance }}. With two of four
-            nodes away writes are refused; with three, reads too.
+            {{ $labels.instance }} has open circuit breakers to {{ $value }} peers. With two of four nodes offline,
+            writes fail; with three, reads fail too.
           remediation: >-
-            Find out whether these nodes have power and network. If only this node reports it, this node is
-            the one that is cut off.
+            Check the power and network of those nodes. If only this node reports the alert, it is the one that is cut
+            off.
           runbook: docs/ALERTS.md#multiplenodesunreachable
 
-      # Fault: three nodes are frozen, or the drives that hold identities hang on three of them, while clients
-      # come with keys that a survivor does not know: each of those reads runs into its 10 s.
+      # Fault: three nodes or their drives hang while clients use access keys that the remaining node has not loaded.
       - alert: ConfigReadTimeoutHigh
         expr: sum by (job) (rate(rustfs_config_read_timeouts_total[5m])) > 0.5
         for: 2m
         labels: {severity: warning, component: identity}
         annotations:
-          summary: Reads of identities or configuration time out
+          summary: Identity or configuration reads are timing out
           description: >-
-            {{ $value | humanize }} reads per second reached their bound of 10 s (limit 0.5). Requests that
-            need them are answered with 503.
-          remediation: Look for unreachable nodes and hung drives; the reads recover with their quorum.
+            {{ $value | humanize }} reads per second timed out after 10 s (threshold 0.5). Requests that depend on them
+            fail with 503.
+          remediation: Restore unreachable nodes and hung drives. The reads recover when quorum returns.
           runbook: docs/ALERTS.md#configreadtimeouthigh
 
-      # Fault: one drive hangs (freeze its block device). While it does not answer it is looked at every 1.5 s, and
-      # a check that is refused or still unanswered counts too: 0.67 timeouts per second and drive.
+      # Fault: one drive hangs (freeze its block device). It is then checked every 1.5 s, and every check counts as a
+      # timeout.
       - alert: DiskStateCheckTimeoutHigh
         expr: sum by (job) (rate(rustfs_disk_state_check_timeouts_total[5m])) > 0.5
         for: 2m
         labels: {severity: warning, component: drives}
         annotations:
-          summary: Drives do not answer their state checks
+          summary: Drive state checks are timing out
           description: >-
-            {{ $value | humanize }} state checks per second found no answer within 3 s (limit 0.5). A hung drive
-            makes 0.67.
-          remediation: See DriveOffline for which drives; look at the kernel's log of their nodes.
+            {{ $value | humanize }} state checks per second timed out after 3 s (threshold 0.5). One hung drive causes
+            0.67.
+          remediation: See DriveOffline for the affected drives, and check the kernel log of their nodes.
           runbook: docs/ALERTS.md#diskstatechecktimeouthigh
 
-      # Fault: one drive of a node's four is slowed to 2.5 s per sync.
+      # Fault: one of a node's four drives is slowed to 2.5 s per sync.
       - alert: DiskStateCheckSlow
         expr: >-
           histogram_quantile(0.95, sum by (instance, le) (
@@ -77,12 +75,12 @@ groups:
         for: 5m
         labels: {severity: warning, component: drives}
         annotations:
-          summary: "Drive state checks of {{ $labels.instance }} are slow"
-          description: "95 % of the checks take up to {{ $value | humanizeDuration }} (limit 2 s)."
+          summary: "Drive state checks on {{ $labels.instance }} are slow"
+          description: "The 95th percentile is {{ $value | humanizeDuration }} (threshold 2 s)."
           remediation: Find the slow drive on the dashboard (sync latency by drive) and replace it.
           runbook: docs/ALERTS.md#diskstatecheckslow
 
-      # Fault: two peers are frozen, so that the refresh of identities waits 3 s for an answer and is repeated.
+      # Fault: two peers are frozen, so each identity refresh times out after 3 s and is retried.
       - alert: IAMOperationSlow
         expr: >-
           histogram_quantile(0.95, sum by (instance, le) (
@@ -90,10 +88,9 @@ groups:
         for: 5m
         labels: {severity: warning, component: identity}
         annotations:
-          summary: "Reads of identities are slow on {{ $labels.instance }}"
-          description: >-
-            95 % of the reads take up to {{ $value | humanizeDuration }} (limit 5 s); their bound is 10 s.
-          remediation: Look for peers that are slow or frozen, and for slow drives.
+          summary: "Identity reads on {{ $labels.instance }} are slow"
+          description: "The 95th percentile is {{ $value | humanizeDuration }} (threshold 5 s, timeout 10 s)."
+          remediation: Check for slow or frozen peers and for slow drives.
           runbook: docs/ALERTS.md#iamoperationslow
 
       # Fault: one node loses power for more than five minutes.
@@ -102,15 +99,15 @@ groups:
         for: 5m
         labels: {severity: warning, component: peers}
         annotations:
-          summary: "{{ $labels.peer }} is out of reach"
+          summary: "{{ $labels.peer }} is unreachable"
           description: >-
-            A circuit breaker to {{ $labels.peer }} has been open for more than five minutes. Requests go on
-            without the node; what it misses is queued for repair.
-          remediation: Bring the node back; it is used again, and repaired, without further steps.
+            A circuit breaker to {{ $labels.peer }} has been open for more than five minutes. Requests continue without
+            the node, and the writes that it misses are queued for repair.
+          remediation: Restore the node. It rejoins and is repaired automatically.
           runbook: docs/ALERTS.md#nodeunreachableextended
 
-      # Fault: all drives of three nodes are slowed to 3 s per sync, and clients delete objects. Uploads and
-      # copies are left out: their duration is their size. Of a download the first byte counts.
+      # Fault: all drives of three nodes are slowed to 3 s per sync while clients delete objects. Uploads and copies are
+      # excluded, because their duration depends on their size.
       - alert: OperationDurationSpike
         expr: >-
           sum by (instance) (rate(holdfast_request_first_byte_seconds_sum{operation!~"PutObject|UploadPart|UploadPartCopy|CopyObject"}[5m]))
@@ -118,8 +115,8 @@ groups:
         for: 5m
         labels: {severity: warning, component: requests}
         annotations:
-          summary: "Requests to {{ $labels.instance }} take long"
-          description: "The mean time to the first byte of an answer is {{ $value | humanizeDuration }} (limit 3 s)."
+          summary: "Requests to {{ $labels.instance }} are slow"
+          description: "The mean time to first byte is {{ $value | humanizeDuration }} (threshold 3 s)."
           remediation: Compare latencies by operation, peer and drive on the dashboard to find the slow part.
           runbook: docs/ALERTS.md#operationdurationspike
 
@@ -129,14 +126,11 @@ groups:
         for: 5m
         labels: {severity: info, component: locks}
         annotations:
-          summary: Many locks are had only after retries
-          description: "{{ $value | humanize }} lock attempts per second are repeated (limit 1)."
-          remediation: >-
-            Look at which class of resource it is; object means that clients write the same keys at the same
-            time.
+          summary: Lock retry rate is high
+          description: "{{ $value | humanize }} lock attempts per second are retried (threshold 1)."
+          remediation: Check the resource class. "object" means that clients write the same keys concurrently.
           runbook: docs/ALERTS.md#lockretryratehigh
 
-  # ---- what is stored --------------------------------------------------------------------------------------
   - name: holdfast-data
     rules:
       # Fault: two of four nodes lose power.
@@ -145,11 +139,11 @@ groups:
         for: 1m
         labels: {severity: critical, component: data}
         annotations:
-          summary: "Set {{ $labels.set }} cannot be written"
+          summary: "Erasure set {{ $labels.set }} has lost write quorum"
           description: >-
-            The write quorum of set {{ $labels.set }} misses drives (tolerance {{ $value }}), as one node at
-            least sees it. Writes are refused with 503 and resume by themselves.
-          remediation: Bring back nodes or drives of this set.
+            At least one node reaches too few drives of set {{ $labels.set }} (tolerance {{ $value }}). Writes fail with
+            503 and resume automatically.
+          remediation: Restore nodes or drives of this set.
           runbook: docs/ALERTS.md#writequorumlost
 
       # Fault: three of four nodes lose power.
@@ -158,16 +152,16 @@ groups:
         for: 1m
         labels: {severity: critical, component: data}
         annotations:
-          summary: "Set {{ $labels.set }} cannot be read"
+          summary: "Erasure set {{ $labels.set }} has lost read quorum"
           description: >-
-            Set {{ $labels.set }} misses drives for reads (tolerance {{ $value }}), as one node at least sees
-            it. Nothing is lost by that; requests are answered with 503 until they are back.
-          remediation: Bring back nodes or drives of this set; do not replace drives now.
+            At least one node reaches too few drives of set {{ $labels.set }} (tolerance {{ $value }}). Requests fail
+            with 503 until the drives return. This alone loses no data.
+          remediation: Restore nodes or drives of this set. Do not replace drives now.
           runbook: docs/ALERTS.md#readquorumlost
 
-      # Fault: one node loses power under load in a 12+4 cluster, or two drives of each survivor are slowed in an
-      # 8+8 cluster with one dark node: writes are acknowledged by few drives. An idle cluster tells by its
-      # read tolerance of 0 (two of four nodes dark in 8+8); a set of one drive has none to lose.
+      # Fault: one node of a 12+4 cluster loses power under load, or an 8+8 cluster has one node offline and two slow
+      # drives on each other node. An idle cluster is detected by its read tolerance of 0, unless the set has only one
+      # drive.
       - alert: StripeMarginSpent
         expr: >-
           sum by (job, set) (rate(holdfast_thin_writes_total[5m]))
@@ -177,26 +171,26 @@ groups:
         for: 5m
         labels: {severity: warning, component: data}
         annotations:
-          summary: "Set {{ $labels.set }} has no margin for the loss of one more node"
+          summary: "Erasure set {{ $labels.set }} cannot tolerate another node failure"
           description: >-
-            Writes are acknowledged with fewer spare shards than one node holds, or the drives in reach are
-            just enough for reads. The next loss makes data unreadable until repair or return.
-          remediation: Bring back what is missing before maintenance on any other node; let repair finish.
+            Writes are acknowledged with fewer spare shards than one node holds, or the online drives are just enough
+            for reads. Another failure makes data unreadable until it is repaired or the drives return.
+          remediation: Restore the missing nodes or drives, and let repair finish before any other maintenance.
           runbook: docs/ALERTS.md#stripemarginspent
 
-      # Fault: a node returns after an hour and one of the drives it needs for repair hangs; or a node stays away.
+      # Fault: a node stays offline, or returns after an hour while a drive needed for its repair hangs.
       - alert: RepairBacklogOld
         expr: max by (instance) (holdfast_repair_oldest_seconds) > 1800
         for: 10m
         labels: {severity: warning, component: data}
         annotations:
-          summary: "Repair on {{ $labels.instance }} does not get on"
+          summary: "Repair on {{ $labels.instance }} is behind"
           description: "The oldest entry of the repair queue has waited for {{ $value | humanizeDuration }}."
-          remediation: Bring back the nodes and drives that the entries are for; see the queue on the console.
+          remediation: Restore the nodes and drives that the entries are for. The console shows the queue.
           runbook: docs/ALERTS.md#repairbacklogold
 
-      # Fault: bits are flipped in shard files below the file system, then the objects are read. The second
-      # part is for a drive whose first rotten block this is: a counter that appears has not grown yet.
+      # Fault: bits are flipped in shard files, and the objects are then read. The second clause covers a drive's first
+      # corrupt block, because a new counter shows no increase.
       - alert: RottenBlocksFound
         expr: >-
           sum by (instance, drive) (increase(holdfast_rotten_blocks_total[15m])) > 0
@@ -204,11 +198,11 @@ groups:
           holdfast_rotten_blocks_total unless holdfast_rotten_blocks_total offset 15m) > 0
         labels: {severity: warning, component: data}
         annotations:
-          summary: "Rotten blocks on {{ $labels.drive }}"
+          summary: "Corrupt blocks on {{ $labels.drive }}"
           description: >-
-            {{ $labels.instance }} met blocks of {{ $labels.drive }} with a wrong checksum. Clients got the right
-            bytes from other shards, and the bad ones are queued for repair.
-          remediation: Watch the drive; replace it when this comes again.
+            {{ $labels.instance }} found checksum errors on {{ $labels.drive }}. Clients received correct data from
+            other shards, and the corrupt shards are queued for repair.
+          remediation: Monitor the drive, and replace it if this recurs.
           runbook: docs/ALERTS.md#rottenblocksfound
 
       # Fault: more shards of one object are altered than its parity can replace, then the object is read.
@@ -223,55 +217,55 @@ groups:
           remediation: Find the object in the log event "object data corrupt", and restore it from a replica or backup.
           runbook: docs/ALERTS.md#datacorrupt
 
-      # Fault: the scrub is switched off, and the wall clock of the laboratory is set 40 days ahead.
+      # Fault: the scrub is disabled and the wall clock is set 40 days ahead.
       - alert: ScrubOverdue
         expr: time() - holdfast_scrub_last_pass_timestamp_seconds > 35 * 86400
         for: 1h
         labels: {severity: info, component: data}
         annotations:
-          summary: "{{ $labels.drive }} of {{ $labels.instance }} was not scrubbed for long"
-          description: "Its last full pass ended {{ $value | humanizeDuration }} ago (limit 35 days)."
-          remediation: See whether the scrub runs, and whether the drive is too slow for its rate.
+          summary: "Scrub of {{ $labels.drive }} on {{ $labels.instance }} is overdue"
+          description: "The last full scrub ended {{ $value | humanizeDuration }} ago (threshold 35 days)."
+          remediation: Check that the scrub is running and that the drive is fast enough to finish it.
           runbook: docs/ALERTS.md#scruboverdue
 
-      # Fault: two nodes lose power in the middle of writes and stay away: those keys cannot be settled.
+      # Fault: two nodes lose power during writes and stay offline.
       - alert: UndecidedWritesOld
         expr: max by (instance) (holdfast_undecided_oldest_seconds) > 300
         for: 2m
         labels: {severity: warning, component: data}
         annotations:
-          summary: "{{ $labels.instance }} has writes that nobody could settle"
+          summary: "{{ $labels.instance }} has unresolved in-doubt writes"
           description: >-
-            The oldest write of unknown outcome is {{ $value | humanizeDuration }} old. Reads of its key are
-            answered with 503 until it is settled.
-          remediation: Bring back the nodes or drives that hold these keys; they are settled by themselves then.
+            The oldest in-doubt write is {{ $value | humanizeDuration }} old. Reads of its key fail with 503 until it is
+            resolved.
+          remediation: Restore the nodes or drives that hold these keys. The writes are then resolved automatically.
           runbook: docs/ALERTS.md#undecidedwritesold
 
-  # ---- drives ----------------------------------------------------------------------------------------------
   - name: holdfast-drives
     rules:
-      # Fault: a drive hangs, fails, is swapped, wiped, or its process is killed again and again.
+      # Fault: a drive hangs, fails, is swapped or wiped, or its process is killed repeatedly.
       - alert: DriveOffline
         expr: max by (instance, drive) (holdfast_drive_state) > 0
         for: 1m
         labels: {severity: warning, component: drives}
         annotations:
-          summary: "{{ $labels.drive }} of {{ $labels.instance }} is not in use"
+          summary: "{{ $labels.drive }} on {{ $labels.instance }} is offline"
           description: >-
-            Its state is {{ $value }} (1 starting, 2 unformatted, 3 foreign, 4 wrong, 5 corrupt, 6 condemned,
-            7 hung, 8 offline). Requests go on without it.
-          remediation: Look at the drive's line on the console and at the kernel's log; replace the drive if need be.
+            Its state is {{ $value }} (1 starting, 2 unformatted, 3 foreign, 4 wrong, 5 corrupt, 6 condemned, 7 hung, 8
+            offline). Requests continue without it.
+          remediation: Check the drive in the console and the kernel log. Replace it if necessary.
           runbook: docs/ALERTS.md#driveoffline
 
-      # Fault: a node's certificate is replaced by one that ends in ten days.
+      # Fault: a node's certificate is replaced by one that expires in ten days.
       - alert: CertificateExpiring
         expr: min by (instance) (holdfast_certificate_not_after_timestamp_seconds > 0) - time() < 14 * 86400
         for: 10m
         labels: {severity: warning, component: tls}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} ends soon"
-          description: "It ends in {{ $value | humanizeDuration }}; then clients and peers refuse it (limit 14 days)."
-          remediation: Write a renewed certificate and its key into the same files; they come into use within a minute.
+          summary: "The certificate of {{ $labels.instance }} expires soon"
+          description: >-
+            It expires in {{ $value | humanizeDuration }} (threshold 14 days). Clients and peers will then reject it.
+          remediation: Write a renewed certificate and key to the same files. The node loads them within a minute.
           runbook: docs/ALERTS.md#certificateexpiring
 
       # Fault: Vault is sealed, or the node's token has expired.
@@ -300,7 +294,7 @@ groups:
         expr: sum by (instance, reason) (rate(holdfast_vault_failures_total{reason!="unavailable"}[5m])) > 0
         labels: {severity: warning, component: vault}
         annotations:
-          summary: "Vault refuses a key to {{ $labels.instance }}: {{ $labels.reason }}"
+          summary: "Vault refused a key for {{ $labels.instance }}: {{ $labels.reason }}"
           description: Requests fail because the token's policy denies a key, or because a key or its version is withdrawn.
           remediation: Correct the policy, or lower min_decryption_version again and rewrap the objects.
           runbook: docs/ALERTS.md#vaultkeyrefused
@@ -313,9 +307,9 @@ groups:
         for: 5m
         labels: {severity: warning, component: drives}
         annotations:
-          summary: "{{ $labels.drive }} of {{ $labels.instance }} is filling up"
-          description: "{{ $value | humanizePercentage }} of the drive are used (limit 85 %)."
-          remediation: Delete what is not needed, or plan larger drives; all drives of a set fill alike.
+          summary: "{{ $labels.drive }} on {{ $labels.instance }} is low on space"
+          description: "The drive is {{ $value | humanizePercentage }} full (threshold 85 %)."
+          remediation: Delete unneeded data or plan a new pool. All drives of an erasure set fill at the same rate.
           runbook: docs/ALERTS.md#drivefull
 
       # Fault: a drive is filled to 97 %.
@@ -330,14 +324,13 @@ groups:
         for: 1m
         labels: {severity: critical, component: drives}
         annotations:
-          summary: "{{ $labels.drive }} of {{ $labels.instance }} is almost full"
+          summary: "{{ $labels.drive }} on {{ $labels.instance }} is almost full"
           description: >-
-            {{ $value | humanizePercentage }} of the drive are used (limit 95 %, or all but its reserve). It refuses
-            new shards when only the reserve is left, and with too many such drives writes are refused (507).
+            The drive is {{ $value | humanizePercentage }} full (threshold 95 %, or only its reserve is left). At its
+            reserve a drive rejects new shards, and with too many such drives writes fail with 507.
           remediation: Free space now; deletes still work on full drives.
           runbook: docs/ALERTS.md#drivefull
 
-  # ---- locks and nodes -------------------------------------------------------------------------------------
   - name: holdfast-nodes
     rules:
       # Fault: every node loses power. All other rules need a node that reports. The three parts cover targets
@@ -353,8 +346,8 @@ groups:
         annotations:
           summary: Prometheus cannot reach any node of the cluster
           description: >-
-            No node has answered a scrape for a minute. The cluster is down or cut off from Prometheus, and no
-            other alert can fire.
+            No scrape has succeeded for a minute. The cluster is down or cut off from Prometheus, and no other alert can
+            fire.
           remediation: Check power, network and processes of the nodes, then Prometheus' list of targets.
           runbook: docs/ALERTS.md#allnodesdown
 
@@ -367,11 +360,11 @@ groups:
         for: 2m
         labels: {severity: warning, component: locks}
         annotations:
-          summary: The lock servers have no spare left
+          summary: The lock service cannot tolerate another node failure
           description: >-
-            {{ $labels.instance }} reaches {{ $value }} lock servers, itself among them: exactly the quorum. Without
-            one more, no lock can be taken and writes are refused.
-          remediation: Bring back the missing node before any maintenance on another.
+            {{ $labels.instance }} reaches {{ $value }} lock servers including its own, which is exactly the quorum. If
+            another fails, writes will fail.
+          remediation: Restore the offline node before any maintenance on another.
           runbook: docs/ALERTS.md#lockhealthdegraded
 
       # Fault: two of four nodes lose power.
@@ -382,11 +375,11 @@ groups:
         for: 1m
         labels: {severity: critical, component: locks}
         annotations:
-          summary: The lock servers have no quorum
+          summary: The lock service has lost quorum
           description: >-
-            {{ $labels.instance }} reaches {{ $value }} lock servers, itself among them: too few. Writes and changes
-            of users are refused; reads go on.
-          remediation: Bring back nodes until more than half of them are up.
+            {{ $labels.instance }} reaches only {{ $value }} lock servers including its own. Writes and IAM changes
+            fail; reads continue.
+          remediation: Restore nodes until more than half are online.
           runbook: docs/ALERTS.md#lockhealthunhealthy
 
       # Fault: two nodes lose power under load: peers are lost, and lock timeouts follow within 30 s.
@@ -394,23 +387,22 @@ groups:
         expr: max by (instance, pattern) (holdfast_cascade_active) == 1
         labels: {severity: warning, component: node}
         annotations:
-          summary: "One failure pulls others along: {{ $labels.pattern }}"
-          description: "{{ $labels.instance }} sees failures that follow each other within their window."
-          remediation: Treat the first failure of the pattern's name; the others are its effects.
+          summary: "Cascading failure: {{ $labels.pattern }}"
+          description: "{{ $labels.instance }} saw one kind of failure follow another within the pattern's time window."
+          remediation: Fix the first failure in the pattern's name. The second is its effect.
           runbook: docs/ALERTS.md#cascadingfailuredetected
 
-      # Fault: the same, three times within an hour (a node that loses power again and again).
+      # Fault: a node loses power under load three times within an hour.
       - alert: RecurringCascadingFailures
         expr: sum by (instance, pattern) (increase(holdfast_cascades_total[1h])) > 2
         labels: {severity: warning, component: node}
         annotations:
-          summary: "The same cascade comes again: {{ $labels.pattern }}"
+          summary: "Recurring cascading failure: {{ $labels.pattern }}"
           description: "{{ $labels.instance }} counted it {{ $value | humanize }} times within an hour."
-          remediation: Take the part that keeps failing out of the cluster until it is mended.
+          remediation: Take the failing node or drive out of service until it is fixed.
           runbook: docs/ALERTS.md#recurringcascadingfailures
 
-      # Fault: a quarter of a second is added to one node's links (slow-link of `holdfast chaos`), for a quarter of an hour
-      # after ten minutes of health.
+      # Fault: after ten healthy minutes, a node's links are delayed by 250 ms for 15 minutes (the scenario slow-link).
       - alert: ConditionDegraded
         expr: >-
           max by (instance, kind, name) (holdfast_condition_step) > 0
@@ -418,11 +410,11 @@ groups:
         for: 10m
         labels: {severity: warning, component: node}
         annotations:
-          summary: "The {{ $labels.kind }} {{ $labels.name }} does worse than its fellows"
+          summary: "The {{ $labels.kind }} {{ $labels.name }} is degraded"
           description: >-
-            {{ $labels.instance }} asks it after the others (step {{ $value }}: 1 for reads, 2 for writes too), since it
-            is slower than usual or throws errors.
-          remediation: Look for what else uses it, then at its hardware; it is preferred again by itself.
+            {{ $labels.instance }} avoids it because it is slower than usual or returns errors (step {{ $value }}: 1 for
+            reads, 2 for writes too).
+          remediation: Check for competing load, then check the hardware. It returns to normal use automatically.
           runbook: docs/ALERTS.md#conditiondegraded
 
       # Fault: one drive takes twice its usual time for half a day, or fails its syncs six times within hours.
@@ -432,37 +424,37 @@ groups:
         annotations:
           summary: "The {{ $labels.kind }} {{ $labels.name }} is likely to fail soon"
           description: >-
-            {{ $labels.instance }} has seen it get slower for hours, or throw errors again and again. Nothing is lost yet.
-          remediation: Plan its replacement while everything else is well.
+            {{ $labels.instance }} has seen hours of increased latency, or repeated errors. No data is lost yet.
+          remediation: Plan its replacement while the rest of the cluster is healthy.
           runbook: docs/ALERTS.md#failurepredicted
 
-      # Fault: more clients upload long objects to one node than it has places for, and go on for minutes.
+      # Fault: for several minutes, more clients upload large objects to one node than it admits.
       - alert: Overloaded
         expr: sum by (instance, class) (rate(holdfast_admission_refused_total[5m])) > 0.2
         for: 5m
         labels: {severity: warning, component: node}
         annotations:
-          summary: "{{ $labels.instance }} refuses requests of the class {{ $labels.class }}"
+          summary: "{{ $labels.instance }} is rejecting {{ $labels.class }} requests"
           description: >-
-            {{ $value | humanize }} requests a second are told SlowDown since all places of their class are taken
-            (limit 0.2). Other classes are served as usual.
-          remediation: Spread clients over all nodes, give nodes more memory, or start fewer transfers at once.
+            {{ $value | humanize }} requests per second fail with SlowDown because their class is at its limit
+            (threshold 0.2). Other classes are not affected.
+          remediation: Spread clients over all nodes, give the nodes more memory, or run fewer concurrent transfers.
           runbook: docs/ALERTS.md#overloaded
 
-      # Fault: memory that requests took is never freed, under load for hours.
+      # Fault: a memory leak, after hours of load.
       - alert: MemoryBeyondLimit
         expr: holdfast_memory_bytes > 1.1 * holdfast_memory_limit_bytes
         for: 15m
         labels: {severity: warning, component: node}
         annotations:
-          summary: "{{ $labels.instance }} takes more memory than it may"
+          summary: "{{ $labels.instance }} exceeds its memory limit"
           description: >-
-            The node and the processes of its drives take {{ $value | humanize1024 }}B, a tenth more than
-            HOLDFAST_MEMORY_LIMIT. Where the machine has no more, the kernel ends one of them.
-          remediation: Restart the node (holdfast node restart) while the others serve, and report what it had done.
+            The node and its drive processes use {{ $value | humanize1024 }}B, more than 110 % of HOLDFAST_MEMORY_LIMIT.
+            If the machine runs out of memory, the kernel kills one of them.
+          remediation: Restart the node (holdfast node restart) and report the bug with a description of the workload.
           runbook: docs/ALERTS.md#memorybeyondlimit
 
-      # Fault: the wall clock of one node is set a minute ahead. The scrape's own duration is below the limit.
+      # Fault: one node's wall clock is set a minute ahead. The threshold is above the duration of a scrape.
       - alert: ClockSkew
         expr: >-
           abs(holdfast_clock_timestamp_seconds - timestamp(holdfast_clock_timestamp_seconds)) > 15
@@ -471,18 +463,18 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} is wrong"
           description: >-
-            It differs from Prometheus' clock by {{ $value | humanizeDuration }} (limit 15 s). Nothing stored
-            depends on it, but beyond 15 minutes clients' signatures are refused.
-          remediation: Repair time synchronisation (chrony, systemd-timesyncd) on the node, or on Prometheus'.
+            It differs from the clock of Prometheus by {{ $value | humanizeDuration }} (threshold 15 s). Stored data is
+            not affected, but beyond 15 minutes client signatures are rejected.
+          remediation: Fix time synchronization (chrony, systemd-timesyncd) on the node or on the Prometheus host.
           runbook: docs/ALERTS.md#clockskew
 
-      # Fault: the endpoint that a bucket replicates to is stopped for half an hour while clients write.
+      # Fault: a bucket's replication target is stopped for half an hour while clients write.
       - alert: ReplicationBehind
         expr: max(holdfast_replication_oldest_seconds) > 900
         for: 5m
         labels: {severity: warning, component: node}
         annotations:
-          summary: "Replication to another endpoint is behind"
-          description: "The oldest version that has not arrived there waits for {{ $value | humanizeDuration }}."
-          remediation: Ask `holdfast replication status BUCKET` for the endpoint and the reason, and mend it.
+          summary: Replication to a remote target is behind
+          description: "The oldest unreplicated version has been pending for {{ $value | humanizeDuration }}."
+          remediation: Run `holdfast replication status BUCKET` to find the target and the error.
           runbook: docs/ALERTS.md#replicationbehind

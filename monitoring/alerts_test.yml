@@ -1,14 +1,14 @@
 # Rule tests for ../alerts.yml: `promtool test rules monitoring/alerts_test.yml`, or `make rules`.
 #
-# Each group is named after its alert and says whether it fires or stays silent. Series advance by 15 s a
-# step: 4 steps a minute. ALERTS is the series that Prometheus writes for pending and firing alerts.
+# Each case's name starts with its alert and "fires" or "does not fire". Series have one sample every
+# 15 s. ALERTS is the series that Prometheus writes for pending and firing alerts.
 rule_files:
   - ../alerts.yml
 
 evaluation_interval: 30s
 
 tests:
-  - name: "IAMLockTimeoutHigh fires: a script changes users with two nodes dark"
+  - name: "IAMLockTimeoutHigh fires: a script changes users with two nodes offline"
     interval: 15s
     input_series:
       - series: 'rustfs_config_lock_timeouts_total{instance="node1:9000",job="holdfast",operation="iam"}'
@@ -24,7 +24,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "IAMLockTimeoutHigh stays silent: one failed change a minute, and many lost object locks"
+  - name: "IAMLockTimeoutHigh does not fire: one failed change a minute, and many lost object locks"
     interval: 15s
     input_series:
       - series: 'rustfs_config_lock_timeouts_total{instance="node1:9000",job="holdfast",operation="iam"}'
@@ -39,7 +39,7 @@ tests:
         eval_time: 15m
         exp_samples: []
 
-  - name: "MultipleNodesUnreachable fires: two of four nodes lose power; breakers probe now and then"
+  - name: "MultipleNodesUnreachable fires: two of four nodes lose power; breakers probe occasionally"
     interval: 15s
     input_series:
       - series: 'holdfast_breaker_state{instance="node1:9000",job="holdfast",peer="node2:9002",class="fast"}'
@@ -61,7 +61,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "MultipleNodesUnreachable stays silent: one node is dark, all its breakers open"
+  - name: "MultipleNodesUnreachable does not fire: one node is offline, all its breakers open"
     interval: 15s
     input_series:
       - series: 'holdfast_breaker_state{instance="node1:9000",job="holdfast",peer="node2:9002",class="fast"}'
@@ -84,7 +84,7 @@ tests:
         eval_time: 15m
         exp_samples: []
 
-  - name: "MultipleNodesUnreachable stays silent: a rolling restart, one node after the other"
+  - name: "MultipleNodesUnreachable does not fire: a rolling restart, one node at a time"
     interval: 15s
     input_series:
       - series: 'holdfast_breaker_state{instance="node1:9000",job="holdfast",peer="node2:9002",class="fast"}'
@@ -120,7 +120,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "ConfigReadTimeoutHigh stays silent: a few reads time out when a node loses power"
+  - name: "ConfigReadTimeoutHigh does not fire: a few reads time out when a node loses power"
     interval: 15s
     input_series:
       - series: 'rustfs_config_read_timeouts_total{instance="node1:9000",job="holdfast",operation="iam"}'
@@ -151,7 +151,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "DiskStateCheckTimeoutHigh stays silent: a drive hung for half a minute, another misses a check now and then"
+  - name: "DiskStateCheckTimeoutHigh does not fire: a drive hung for half a minute, another misses a check occasionally"
     interval: 15s
     input_series:
       - series: 'rustfs_disk_state_check_timeouts_total{instance="node1:9000",job="holdfast",set="0-0"}'
@@ -188,7 +188,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "DiskStateCheckSlow stays silent: checks take up to 0.5 s, and one in fifty 2.4 s"
+  - name: "DiskStateCheckSlow does not fire: checks take up to 0.5 s, and one in fifty 2.4 s"
     interval: 15s
     input_series:
       - series: 'rustfs_disk_state_check_duration_seconds_bucket{instance="node1:9000",job="holdfast",le="0.25"}'
@@ -209,7 +209,7 @@ tests:
         eval_time: 18m
         exp_samples: []
 
-  - name: "IAMOperationSlow fires: reads wait 3 s twice before a peer answers"
+  - name: "IAMOperationSlow fires: reads wait 3 s twice before a peer responds"
     interval: 15s
     input_series:
       - series: 'rustfs_config_read_duration_seconds_bucket{instance="node1:9000",job="holdfast",operation="iam",le="0.01"}'
@@ -231,7 +231,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "IAMOperationSlow stays silent: reads of identities take 3 s at most; those of configuration are slow"
+  - name: "IAMOperationSlow does not fire: reads of identities take 3 s at most; those of configuration are slow"
     interval: 15s
     input_series:
       - series: 'rustfs_config_read_duration_seconds_bucket{instance="node1:9000",job="holdfast",operation="iam",le="0.01"}'
@@ -278,7 +278,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "NodeUnreachableExtended stays silent: a reboot of three minutes; then its bulk breaker waits half-open for work"
+  - name: "NodeUnreachableExtended does not fire: a reboot of three minutes; then its bulk breaker waits half-open for work"
     interval: 15s
     input_series:
       - series: 'holdfast_breaker_state{instance="node1:9000",job="holdfast",peer="node4:9002",class="fast"}'
@@ -318,7 +318,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "OperationDurationSpike stays silent: large uploads and copies take minutes, everything else is quick"
+  - name: "OperationDurationSpike does not fire: large uploads and copies take minutes, everything else is quick"
     interval: 15s
     input_series:
       - series: 'holdfast_request_first_byte_seconds_sum{instance="node1:9000",job="holdfast",operation="PutObject"}'
@@ -361,7 +361,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "LockRetryRateHigh stays silent: a burst of a minute, then now and then one"
+  - name: "LockRetryRateHigh does not fire: a burst of a minute, then occasional retries"
     interval: 15s
     input_series:
       - series: 'rustfs_config_lock_retries_total{instance="node1:9000",job="holdfast",operation="object"}'
@@ -395,7 +395,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "WriteQuorumLost stays silent: two nodes reboot for half a minute, then one more drive than allowed is still there"
+  - name: "WriteQuorumLost does not fire: two nodes reboot for half a minute, then one drive above the quorum is online"
     interval: 15s
     input_series:
       - series: 'holdfast_set_write_tolerance{instance="node1:9000",job="holdfast",set="0"}'
@@ -424,7 +424,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "ReadQuorumLost stays silent: two of four nodes are dark: just enough"
+  - name: "ReadQuorumLost does not fire: two of four nodes are offline: just enough"
     interval: 15s
     input_series:
       - series: 'holdfast_set_read_tolerance{instance="node1:9000",job="holdfast",set="0"}'
@@ -437,7 +437,7 @@ tests:
         eval_time: 14m
         exp_samples: []
 
-  - name: "StripeMarginSpent fires: one dark node in a 12+4 cluster under load"
+  - name: "StripeMarginSpent fires: one offline node in a 12+4 cluster under load"
     interval: 15s
     input_series:
       - series: 'holdfast_thin_writes_total{instance="node1:9000",job="holdfast",set="0"}'
@@ -457,7 +457,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "StripeMarginSpent fires: an idle 8+8 cluster with two dark nodes"
+  - name: "StripeMarginSpent fires: an idle 8+8 cluster with two offline nodes"
     interval: 15s
     input_series:
       - series: 'holdfast_thin_writes_total{instance="node1:9000",job="holdfast",set="0"}'
@@ -477,7 +477,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "StripeMarginSpent stays silent: one dark node in an 8+8 cluster, few writes thin; a node with a single drive"
+  - name: "StripeMarginSpent does not fire: one offline node in an 8+8 cluster, few writes with too few spare shards; a node with a single drive"
     interval: 15s
     input_series:
       - series: 'holdfast_thin_writes_total{instance="node1:9000",job="holdfast",set="0"}'
@@ -500,7 +500,7 @@ tests:
         eval_time: 12m
         exp_samples: []
 
-  - name: "RepairBacklogOld fires: a node stays away for an hour"
+  - name: "RepairBacklogOld fires: a node stays offline for an hour"
     interval: 15s
     input_series:
       - series: 'holdfast_repair_oldest_seconds{instance="node1:9000",job="holdfast"}'
@@ -514,7 +514,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "RepairBacklogOld stays silent: a long queue that moves"
+  - name: "RepairBacklogOld does not fire: a long queue that moves"
     interval: 15s
     input_series:
       - series: 'holdfast_repair_oldest_seconds{instance="node1:9000",job="holdfast"}'
@@ -544,7 +544,7 @@ tests:
         eval_time: 25m
         exp_samples: []
 
-  - name: "RottenBlocksFound fires: the first sign of a series is the rotten block itself"
+  - name: "RottenBlocksFound fires: the series first appears with the corrupt block"
     interval: 15s
     input_series:
       - series: 'holdfast_rotten_blocks_total{instance="node1:9000",job="holdfast",drive="node2:9002"}'
@@ -561,7 +561,7 @@ tests:
         eval_time: 25m
         exp_samples: []
 
-  - name: "RottenBlocksFound stays silent: blocks that rotted hours ago, and a restart of the node"
+  - name: "RottenBlocksFound does not fire: corrupt blocks found hours ago, and a restart of the node"
     interval: 15s
     input_series:
       - series: 'holdfast_rotten_blocks_total{instance="node1:9000",job="holdfast",drive="/data/disk1"}'
@@ -595,7 +595,7 @@ tests:
         eval_time: 70m
         exp_samples: []
 
-  - name: "DataCorrupt stays silent: a read that failed long ago, and a restart of the node"
+  - name: "DataCorrupt does not fire: a read that failed long ago, and a restart of the node"
     interval: 15s
     input_series:
       - series: 'holdfast_corrupt_reads_total{instance="node1:9000",job="holdfast"}'
@@ -622,7 +622,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "ScrubOverdue stays silent: the last pass was 30 days ago"
+  - name: "ScrubOverdue does not fire: the last pass was 30 days ago"
     interval: 15s
     input_series:
       - series: 'holdfast_scrub_last_pass_timestamp_seconds{instance="node1:9000",job="holdfast",drive="/data/disk1"}'
@@ -632,7 +632,7 @@ tests:
         eval_time: 70m
         exp_samples: []
 
-  - name: "UndecidedWritesOld fires: writes that two dark nodes hold"
+  - name: "UndecidedWritesOld fires: writes that two offline nodes hold"
     interval: 15s
     input_series:
       - series: 'holdfast_undecided_oldest_seconds{instance="node1:9000",job="holdfast"}'
@@ -646,7 +646,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "UndecidedWritesOld stays silent: many young ones, always settled"
+  - name: "UndecidedWritesOld does not fire: many recent in-doubt writes that are resolved"
     interval: 15s
     input_series:
       - series: 'holdfast_undecided_oldest_seconds{instance="node1:9000",job="holdfast"}'
@@ -676,7 +676,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 2}
 
-  - name: "DriveOffline stays silent: a drive's process is restarted"
+  - name: "DriveOffline does not fire: a drive's process is restarted"
     interval: 15s
     input_series:
       - series: 'holdfast_drive_state{instance="node1:9000",job="holdfast",drive="/data/disk1"}'
@@ -700,7 +700,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "VaultUnavailable stays silent: a standby takes over"
+  - name: "VaultUnavailable does not fire: a standby takes over"
     interval: 15s
     input_series:
       - series: 'holdfast_vault_unavailable{instance="node1:9000",job="holdfast"}'
@@ -721,7 +721,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "VaultTokenExpiring stays silent: the token was replaced"
+  - name: "VaultTokenExpiring does not fire: the token was replaced"
     interval: 15s
     input_series:
       - series: 'holdfast_vault_token_expiring{instance="node1:9000",job="holdfast"}'
@@ -742,7 +742,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "VaultKeyRefused stays silent: Vault is sealed, which has its own alert"
+  - name: "VaultKeyRefused does not fire: Vault is sealed, which has its own alert"
     interval: 15s
     input_series:
       - series: 'holdfast_vault_failures_total{instance="node1:9000",job="holdfast",reason="unavailable"}'
@@ -763,7 +763,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "CertificateExpiring stays silent: a month is left, and a node without TLS"
+  - name: "CertificateExpiring does not fire: a month is left, and a node without TLS"
     interval: 15s
     input_series:
       - series: 'holdfast_certificate_not_after_timestamp_seconds{instance="node1:9000",job="holdfast"}'
@@ -822,7 +822,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "DriveFull stays silent: 90 % is not critical"
+  - name: "DriveFull does not fire: 90 % is not critical"
     interval: 15s
     input_series:
       - series: 'holdfast_drive_free_bytes{instance="node1:9000",job="holdfast",drive="/data/disk1"}'
@@ -834,7 +834,7 @@ tests:
         eval_time: 8m
         exp_samples: []
 
-  - name: "DriveFull stays silent: 80 %, and a drive whose size is not known"
+  - name: "DriveFull does not fire: 80 %, and a drive whose size is not known"
     interval: 15s
     input_series:
       - series: 'holdfast_drive_free_bytes{instance="node1:9000",job="holdfast",drive="/data/disk1"}'
@@ -853,7 +853,7 @@ tests:
         eval_time: 14m
         exp_samples: []
 
-  - name: "LockHealthDegraded fires: one of four nodes is dark"
+  - name: "LockHealthDegraded fires: one of four nodes is offline"
     interval: 15s
     input_series:
       - series: 'holdfast_peer_up{instance="node1:9000",job="holdfast",peer="node2:9002"}'
@@ -871,7 +871,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "LockHealthDegraded stays silent: a whole cluster of four, of two, and a quorum that is lost"
+  - name: "LockHealthDegraded does not fire: a healthy cluster of four, of two, and a quorum that is lost"
     interval: 15s
     input_series:
       - series: 'holdfast_peer_up{instance="node1:9000",job="holdfast",peer="node2:9002"}'
@@ -896,7 +896,7 @@ tests:
         eval_time: 14m
         exp_samples: []
 
-  - name: "LockHealthUnhealthy fires: two of four nodes are dark"
+  - name: "LockHealthUnhealthy fires: two of four nodes are offline"
     interval: 15s
     input_series:
       - series: 'holdfast_peer_up{instance="node1:9000",job="holdfast",peer="node2:9002"}'
@@ -914,7 +914,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "LockHealthUnhealthy stays silent: one of four, and two of five"
+  - name: "LockHealthUnhealthy does not fire: one of four, and two of five"
     interval: 15s
     input_series:
       - series: 'holdfast_peer_up{instance="node1:9000",job="holdfast",peer="node2:9002"}'
@@ -939,7 +939,7 @@ tests:
         eval_time: 14m
         exp_samples: []
 
-  - name: "CascadingFailureDetected fires: lock timeouts follow the loss of a peer, and it clears by itself"
+  - name: "CascadingFailureDetected fires: lock timeouts follow the loss of a peer, and the alert clears"
     interval: 15s
     input_series:
       - series: 'holdfast_cascade_active{instance="node1:9000",job="holdfast",pattern="peer_unreachable_to_lock_timeout"}'
@@ -956,7 +956,7 @@ tests:
         eval_time: 3m
         exp_samples: []
 
-  - name: "CascadingFailureDetected stays silent: nothing follows"
+  - name: "CascadingFailureDetected does not fire: nothing follows"
     interval: 15s
     input_series:
       - series: 'holdfast_cascade_active{instance="node1:9000",job="holdfast",pattern="peer_unreachable_to_lock_timeout"}'
@@ -982,7 +982,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "RecurringCascadingFailures stays silent: twice in an hour"
+  - name: "RecurringCascadingFailures does not fire: twice in an hour"
     interval: 15s
     input_series:
       - series: 'holdfast_cascades_total{instance="node1:9000",job="holdfast",pattern="peer_unreachable_to_lock_timeout"}'
@@ -1013,7 +1013,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 2}
 
-  - name: "ClockSkew stays silent: scrapes that take some seconds"
+  - name: "ClockSkew does not fire: scrapes that take some seconds"
     interval: 15s
     input_series:
       - series: 'holdfast_clock_timestamp_seconds{instance="node1:9000",job="holdfast"}'
@@ -1042,7 +1042,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "ConditionDegraded stays silent: it is out, which DriveOffline tells, or avoided for a moment"
+  - name: "ConditionDegraded does not fire: a drive is offline, which DriveOffline reports, or briefly avoided"
     interval: 15s
     input_series:
       - series: 'holdfast_condition_step{instance="node1:9000",job="holdfast",kind="drive",name="/data/disk2"}'
@@ -1069,7 +1069,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "FailurePredicted stays silent: every drive does well"
+  - name: "FailurePredicted does not fire: every drive is healthy"
     interval: 15s
     input_series:
       - series: 'holdfast_condition_failing{instance="node1:9000",job="holdfast",kind="drive",name="/data/disk2"}'
@@ -1082,7 +1082,7 @@ tests:
         eval_time: 5m
         exp_samples: []
 
-  - name: "ReplicationBehind fires: the other endpoint has been down for half an hour"
+  - name: "ReplicationBehind fires: the remote target has been down for half an hour"
     interval: 15s
     input_series:
       - series: 'holdfast_replication_oldest_seconds{instance="node1:9000",job="holdfast"}'
@@ -1098,7 +1098,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "ReplicationBehind stays silent: versions wait for minutes"
+  - name: "ReplicationBehind does not fire: versions wait for minutes"
     interval: 15s
     input_series:
       - series: 'holdfast_replication_oldest_seconds{instance="node1:9000",job="holdfast"}'
@@ -1111,7 +1111,7 @@ tests:
         eval_time: 30m
         exp_samples: []
 
-  - name: "Overloaded fires: uploads find no place for ten minutes"
+  - name: "Overloaded fires: uploads are rejected for ten minutes"
     interval: 15s
     input_series:
       - series: 'holdfast_admission_refused_total{instance="node1:9000",job="holdfast",class="upload"}'
@@ -1124,7 +1124,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "Overloaded stays silent: a burst of a minute"
+  - name: "Overloaded does not fire: a burst of a minute"
     interval: 15s
     input_series:
       - series: 'holdfast_admission_refused_total{instance="node1:9000",job="holdfast",class="upload"}'
@@ -1134,7 +1134,7 @@ tests:
         eval_time: 12m
         exp_samples: []
 
-  - name: "MemoryBeyondLimit fires: a node grows without end"
+  - name: "MemoryBeyondLimit fires: a node leaks memory"
     interval: 15s
     input_series:
       - series: 'holdfast_memory_limit_bytes{instance="node1:9000",job="holdfast"}'
@@ -1147,7 +1147,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "MemoryBeyondLimit stays silent: a crowd fills what there is, and a little more for minutes"
+  - name: "MemoryBeyondLimit does not fire: a load peak exceeds the limit for a few minutes"
     interval: 15s
     input_series:
       - series: 'holdfast_memory_limit_bytes{instance="node1:9000",job="holdfast"}'
@@ -1197,7 +1197,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: "AllNodesDown stays silent: one node answers, and another program is down"
+  - name: "AllNodesDown does not fire: one node responds, and another program is down"
     interval: 15s
     input_series:
       - series: 'up{instance="node1:9000",job="holdfast"}'

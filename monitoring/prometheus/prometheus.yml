@@ -1,4 +1,4 @@
-# For the compose file. Elsewhere: list your nodes' S3 addresses as targets.
+# Configuration for docker-compose.yml. For other deployments, list your nodes' S3 addresses as targets.
 global:
   scrape_interval: 5s
   evaluation_interval: 5s

@@ -51,7 +51,7 @@ class Deed(msgspec.Struct, omit_defaults=True):
     seconds: float = 0.0
 
 
-present: contextvars.ContextVar[Deed | None] = contextvars.ContextVar("deed", default=None)
+present: contextvars.ContextVar[Deed | None] = contextvars.ContextVar("audit", default=None)
 
 
 def by(arn: str, access_key: str) -> None:

@@ -1,6 +1,6 @@
-"""What one process of a node has counted, for another to add to its own: a node has one page of metrics.
+"""Merges the metrics of worker processes into the main process, so that a node has one /metrics page.
 
-What both would count of the same thing is left out: each process watches peers and drives, and the node's own tells.
+Every process monitors peers and drives, so those metrics are taken from the main process only.
 """
 
 from __future__ import annotations
@@ -21,13 +21,14 @@ _WATCHED = frozenset(
         "holdfast_cascades",
     }
 )
-_SUMMED = ("holdfast_requests_in_flight", "holdfast_admission_requests")  # the gauges that add up
+# Gauges that are summed over processes.
+_SUMMED = ("holdfast_requests_in_flight", "holdfast_admission_requests")
 
 Cell = tuple[str, tuple[str, ...]]  # family and label values
 
 
 class Share(msgspec.Struct, array_like=True, frozen=True):
-    """`numbers`, `spreads` (counts, sum): since the last one; `levels`: of gauges, as they are."""
+    """A worker's counter and histogram increases since its last report, and the current values of its gauges."""
 
     numbers: tuple[tuple[Cell, float], ...] = ()
     spreads: tuple[tuple[Cell, list[int], float], ...] = ()
@@ -35,7 +36,7 @@ class Share(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Giver:
-    """At the process that gives its share away."""
+    """Runs in a worker and computes its reports."""
 
     def __init__(self, metrics: Metrics) -> None:
         families = [each for each in metrics.families() if each.name not in _WATCHED]
@@ -67,7 +68,7 @@ class Giver:
 
 
 class Taker:
-    """At the process that has the page. One for each giver: `forget` when it has ended."""
+    """Runs in the main process and adds one worker's reports. Call `forget` when the worker has exited."""
 
     def __init__(self, metrics: Metrics) -> None:
         self._metrics = metrics

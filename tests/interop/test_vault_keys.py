@@ -53,10 +53,10 @@ class Process:
 
         engine = f"{address or vault.url}/v1/transit"
         client = TransitClient(
-            engine, str(vault.token_file), send, ThreadCpu(), self.clock, self.metrics
+            engine, str(vault.token_file), send, ThreadCpu(), self.clock, self.metrics.vault
         )
         self.keys = VaultKeys(PlainRing(), client, lambda _: True, self.clock, SystemRng())
-        self.keeper = TokenRenewer(client, self.clock, self.metrics, structlog.get_logger())
+        self.keeper = TokenRenewer(client, self.clock, self.metrics.vault, structlog.get_logger())
 
     async def write(self, name, context=""):
         """Wraps KEY as a PUT does."""

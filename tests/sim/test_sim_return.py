@@ -20,7 +20,7 @@ SERVES_S = (
 
 def repaired(world: World) -> float:
     running: list[Any] = [box.node for box in world.boxes.values() if box.node is not None]
-    return sum(node.metrics.repairs.cell().value for node in running)
+    return sum(node.metrics.repair.repaired_shards.cell().value for node in running)
 
 
 def test_a_node_that_returns_gets_what_it_missed_and_all_serve_soon_after_a_blackout() -> None:

@@ -137,7 +137,7 @@ def test_each_alert_has_its_heading_and_each_heading_its_alert() -> None:
     found = headings()
     assert found.keys() == {rule.name for rule in RULES}
     for name, text in found.items():
-        for part in ("**Meaning.**", "**First look.**", "**Remedy.**"):
+        for part in ("**Check**", "**Remedy.**"):
             assert part in text, f"{name}: {part}"
 
 
@@ -148,7 +148,7 @@ def test_runbooks_name_metrics_that_exist() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(NINE.keys() | BEYOND.keys()))
-def test_each_rule_has_a_case_that_fires_and_one_that_stays_silent(name: str) -> None:
+def test_each_rule_has_a_case_that_fires_and_one_that_does_not(name: str) -> None:
     mine = [case for case in read_cases() if case["name"].startswith(name + " ")]
     for case in mine:
         fires = [bool(test["exp_samples"]) for test in case["promql_expr_test"]]
@@ -157,7 +157,7 @@ def test_each_rule_has_a_case_that_fires_and_one_that_stays_silent(name: str) ->
         for series in case["input_series"]:
             assert metric_names(series["series"]) <= exported_names().keys()
     kinds = {case["name"].removeprefix(name).split(":")[0].strip() for case in mine}
-    assert kinds == {"fires", "stays silent"}
+    assert kinds == {"fires", "does not fire"}
 
 
 def test_promtool_accepts_the_rules() -> None:

@@ -71,7 +71,7 @@ async def test_what_waits_outlives_the_node_and_arrives_in_order(tmp_path: Path)
     log.note(b"2\n")
     running.cancel()
     await log.stop()
-    assert watch.said == ["the audit log waits"] and not watch.dropped
+    assert watch.said == ["audit log blocked"] and not watch.dropped
     newest = tmp_path / max(os.listdir(tmp_path))
     newest.write_bytes(newest.read_bytes() + b"half a li")  # the power went
 
@@ -121,7 +121,7 @@ async def test_a_disk_that_takes_nothing_keeps_lines_up_to_a_bound(tmp_path: Pat
     running.cancel()
     await log.stop()
     assert (tmp_path / "missing/audit.jsonl").read_bytes() == 4 * line
-    assert watch.said == ["the audit log waits", "the audit log goes on"]
+    assert watch.said == ["audit log blocked", "audit log resumed"]
 
 
 async def test_syslog_gets_messages_with_their_length(tmp_path: Path) -> None:
@@ -156,7 +156,7 @@ def test_a_target_that_may_be_silent_needs_an_outbox() -> None:
     settings = load({}, {**variables, "HOLDFAST_AUDIT_OUTBOX": "/var/lib/holdfast/audit"})
     assert "me:password" not in str(settings)
     for wrong in ("audit.jsonl", "syslog://", "ftp://host/"):
-        with pytest.raises(InvalidConfig, match="an audit log goes to"):
+        with pytest.raises(InvalidConfig, match="HOLDFAST_AUDIT"):
             load({}, {**variables, "HOLDFAST_AUDIT": wrong})
 
 

@@ -36,7 +36,7 @@ def test_a_slow_drive_is_avoided_step_by_step_and_preferred_again() -> None:
     group = settled()
     play(group, 6, c=6)
     assert group.members["c"].step is Step.AVOIDED_FOR_READS
-    assert group.notices() == ["c is asked after the others: 5 times as slow as usual"]
+    assert group.notices() == ["c is being avoided: 5 times as slow as usual"]
     play(group, 6, c=20)
     assert group.members["c"].step is Step.AVOIDED_FOR_WRITES
     assert {group.members[name].step for name in "abd"} == {Step.PREFERRED}
@@ -84,16 +84,16 @@ def test_a_node_exports_and_tells_the_condition_of_drives_and_peers() -> None:
     clock = HandClock()
     metrics = Metrics(clock=clock)
     for drive in ("/d1", "/d2", "/d3"):
-        metrics.drive_state(drive, 0)
+        metrics.drives.drive_state(drive, 0)
     for window in range(SETTLING + 12):
         for drive in ("/d1", "/d2", "/d3"):
             slow = 30 if drive == "/d2" and window > SETTLING + 2 else 1
-            metrics.drive_sync(drive, 0.002 * slow)
+            metrics.drives.drive_sync(drive, 0.002 * slow)
         clock.at += WINDOW_S
-    metrics.peer_state("node2:9002", True, 0.0, 1)
+    metrics.guard.peer_state("node2:9002", True, 0.0, 1)
     page = metrics.render().decode()
     assert 'holdfast_condition_step{kind="drive",name="/d2"} 2.0' in page
     assert 'holdfast_condition_step{kind="peer",name="node2:9002"} 0.0' in page
-    assert any(said.startswith("/d2 is asked after the others") for said in metrics.notices())
-    metrics.peer_state("node2:9002", False, 9.0, 1)
-    assert metrics.peers_from(Step.OUT) == ["node2:9002"]
+    assert any(said.startswith("/d2 is being avoided") for said in metrics.notices())
+    metrics.guard.peer_state("node2:9002", False, 9.0, 1)
+    assert metrics.condition.peers_from(Step.OUT) == ["node2:9002"]

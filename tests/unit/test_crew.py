@@ -9,13 +9,13 @@ import threading
 
 import pytest
 
-from node.app.workers import letters
-from node.app.workers.channel import Answer, Channel
-from node.app.workers.letters import Subject
-from node.app.workers.nursery import Nursery
-from node.app.workers.owners import first_owner, owner_process
+from node.app.workers import messages
+from node.app.workers.channel import Response, SocketChannel
+from node.app.workers.fork_server import ForkServer
+from node.app.workers.lock_owners import first_owner, owner_process
+from node.app.workers.messages import Subject
 from node.app.workers.relay import Relay, answer
-from node.app.workers.told_epochs import ToldEpochs
+from node.app.workers.shared_epochs import SharedEpochCache
 from node.config import resources, workers
 from node.config.settings import load
 from node.errors import NoSuchBucket, TargetFailed
@@ -28,9 +28,9 @@ from node.observe.shares import Giver, Taker
 LONG_S = 20.0
 
 
-async def pair(*handlers: dict[int, object]) -> tuple[Channel, Channel]:
+async def pair(*handlers: dict[int, object]) -> tuple[SocketChannel, SocketChannel]:
     ends = socket.socketpair()
-    first, second = [await Channel.over(e, h) for e, h in zip(ends, handlers, strict=True)]  # type: ignore[arg-type]
+    first, second = [await SocketChannel.over(e, h) for e, h in zip(ends, handlers, strict=True)]  # type: ignore[arg-type]
     return first, second
 
 
@@ -42,13 +42,13 @@ async def test_questions_are_answered_whatever_their_length_and_order() -> None:
         await first
         return payload[::-1]
 
-    def at_once(payload: bytes) -> Answer:
+    def at_once(payload: bytes) -> Response:
         first.set_result(None)
         return payload * 2
 
     here, there = await pair({}, {1: later, 2: at_once})
     long = os.urandom(3 * MIB)
-    asked = [here.ask(1, long), here.ask(2, b"ab")]
+    asked = [here.request(1, long), here.request(2, b"ab")]
     async with asyncio.timeout(LONG_S):
         assert await asyncio.gather(*asked) == [long[::-1], b"abab"]
     here.close()
@@ -62,14 +62,14 @@ async def test_errors_keep_their_class_and_an_end_fails_what_is_open() -> None:
     here, there = await pair({}, {1: refuse, 2: lambda _: asyncio.Event().wait()})
     async with asyncio.timeout(LONG_S):
         with pytest.raises(NoSuchBucket):
-            await here.ask(1)
-        never = here.ask(2)
+            await here.request(1)
+        never = here.request(2)
         await asyncio.sleep(0)
         there.close()
         with pytest.raises(TargetFailed):
             await never
         with pytest.raises(TargetFailed):
-            await here.ask(1)
+            await here.request(1)
 
 
 # ---- the nursery -----------------------------------------------------------------------------------
@@ -78,14 +78,14 @@ def test_workers_are_forked_and_end_with_their_nursery() -> None:
         os.write(descriptors[0], letter + b" %d" % threading.active_count())
         os.read(descriptors[1], 1)  # for ever
 
-    nursery = Nursery(work)
+    fork_server = ForkServer(work)
     said, say = os.pipe()
     hold, _held = os.pipe()
     for name in (b"one", b"two"):
-        nursery.hire(name, [say, hold])
+        fork_server.spawn(name, [say, hold])
         assert os.read(said, 100) == name + b" 1"
     os.close(say)
-    nursery.close()
+    fork_server.close()
     assert os.read(said, 100) == b""  # nobody has the other end any more
     os.wait()
 
@@ -96,9 +96,9 @@ def test_counts_of_workers_add_up_and_outlive_them() -> None:
     givers = [(Giver(each), Taker(page)) for each in (one, two)]
     for each, n in ((one, 3), (two, 5)):
         for _ in range(n):
-            each.request("PutObject", 200, 0.02)
-            each.in_flight("PutObject", 1)
-            each.disk_check(0.1)
+            each.requests.request("PutObject", 200, 0.02)
+            each.requests.in_flight("PutObject", 1)
+            each.drives.disk_check(0.1)
     for _ in range(2):  # the second time there is nothing new
         for giver, taker in givers:
             taker.add(giver.take())
@@ -144,22 +144,22 @@ async def test_a_relayed_request_is_answered_as_if_it_had_come_there() -> None:
         "client": ("192.0.2.7", 4),
         "scheme": "http",
     }
-    await Relay(here.ask, most_bytes=100)(scope, receive, send)
+    await Relay(here.request, max_bytes=100)(scope, receive, send)
     assert sent[0]["status"] == 201 and sent[0]["headers"] == [(b"X-Asked", b"h")]
     assert sent[1]["body"] == "POST /ä 192.0.2.7 ab".encode()
     here.close()
     sent.clear()
-    await Relay(here.ask)(scope, receive, send)
+    await Relay(here.request)(scope, receive, send)
     assert sent[0]["status"] == 503
 
 
 def test_news_of_epochs_is_told_once() -> None:
-    own, worker = ToldEpochs(all_heard=True), ToldEpochs(all_heard=False)
+    own, worker = SharedEpochCache(all_heard=True), SharedEpochCache(all_heard=False)
     worker.wrote(0, b"k", b"e" * 24, is_object=True)
-    worker.heard(0, b"other", b"e" * 24, is_object=True)
-    written = letters.decode_written(letters.encode(worker.take()))
+    worker.observe_commit(0, b"other", b"e" * 24, is_object=True)
+    written = messages.decode_written(messages.encode(worker.take()))
     assert written == ((0, b"k", b"e" * 24, True),) and worker.take() == ()
-    own.heard(0, b"k", b"e" * 24, is_object=True)
+    own.observe_commit(0, b"k", b"e" * 24, is_object=True)
     assert own.take() == written
 
 

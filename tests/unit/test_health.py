@@ -73,7 +73,7 @@ def test_one_bad_set_spoils_the_answer_and_is_named() -> None:
     seen = snap(0, sets=(EIGHT, other), offline=offline)
     fine, details = health.cluster(seen, False)
     assert not fine
-    assert details["reasons"] == ["set 1 misses 2 drives for writes"]
+    assert details["reasons"] == ["set 1 needs 2 more drives for writes"]
     assert [s["online"] for s in details["sets"]] == [16, 7]
 
 
@@ -91,9 +91,9 @@ def test_a_lost_lock_quorum_stops_writes_where_drives_alone_would_do() -> None:
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"identity_ready": False}, "the identities are not known yet"),
+        ({"identity_ready": False}, "identities are not loaded yet"),
         ({"hindrance": "parity differs from the cluster's"}, "parity differs from the cluster's"),
-        ({"sets": ()}, "the cluster is not formed yet"),
+        ({"sets": ()}, "the cluster is not initialized yet"),
         ({"sets": (), "hindrance": "waiting for n4"}, "waiting for n4"),
     ],
 )

@@ -39,14 +39,14 @@ def test_a_step_has_what_happened_in_it(clock: Clock) -> None:
     metrics = Metrics()
     past = History(metrics, clock)  # type: ignore[arg-type]
     past.run_once()
-    metrics.request("GetObject", 200, 0.2, 0.004)
-    metrics.request("PutObject", 503, 0.02)
-    metrics.received(70)
-    metrics.sent(30)
-    metrics.drive_sync("/d", 0.002)
+    metrics.requests.request("GetObject", 200, 0.2, 0.004)
+    metrics.requests.request("PutObject", 503, 0.02)
+    metrics.requests.received(70)
+    metrics.requests.sent(30)
+    metrics.drives.drive_sync("/d", 0.002)
     clock.at = HISTORY_FINE_S
     past.run_once()
-    metrics.request("GetObject", 200, 0.2)
+    metrics.requests.request("GetObject", 200, 0.2)
     (step,) = past.page(coarse=False).steps
     assert (step.at_s, step.seconds) == (BEGAN_S, HISTORY_FINE_S)
     assert (step.requests, step.failed, step.received_bytes, step.sent_bytes) == (2, 1, 70, 30)

@@ -18,9 +18,9 @@ from node.guard.observer import Observer
 from node.identity import ports as identity
 from node.limits import METRIC_CHILDREN
 from node.objects.reader import ReadObserver
-from node.observe import metrics as observed
 from node.observe.families import Counters
 from node.observe.metrics import Metrics
+from node.observe.metrics.guard import INSTANT_OUTCOMES
 from node.quorum.coordinator import WriteObserver
 from node.repair.queue import RepairObserver
 from node.runtime.ports import Clock
@@ -62,44 +62,27 @@ def samples(metrics: Metrics) -> dict[str, float]:
     return found
 
 
-def test_one_class_meets_every_protocol() -> None:
-    # Checked by mypy: an assignment fails to type-check when a method is missing or differs.
-    metrics = Metrics()
-    guard: Observer = metrics
-    locks: LockObserver = metrics
-    writes: WriteObserver = metrics
-    reads: ReadObserver = metrics
-    drives: DriveMetrics = metrics
-    face: s3.Metrics = metrics
-    people: identity.Metrics = metrics
-    repairs: RepairObserver = metrics
-    pages: console.Metrics = metrics
-    assert {id(p) for p in (guard, locks, writes, reads, drives, face, people, repairs, pages)} == {
-        id(metrics)
-    }
-
-
 @pytest.mark.parametrize(
-    "protocol",
+    ("protocol", "subsystem"),
     [
-        Observer,
-        LockObserver,
-        WriteObserver,
-        ReadObserver,
-        DriveMetrics,
-        s3.Metrics,
-        identity.Metrics,
-        RepairObserver,
-        console.Metrics,
+        (Observer, "guard"),
+        (LockObserver, "locks"),
+        (WriteObserver, "quorum"),
+        (ReadObserver, "integrity"),
+        (DriveMetrics, "drives"),
+        (s3.Metrics, "requests"),
+        (identity.Metrics, "identity"),
+        (RepairObserver, "repair"),
+        (console.Metrics, "requests"),
     ],
 )
-def test_every_report_of_a_protocol_can_be_called_as_it_says(protocol: type) -> None:
-    # The same once more at run time, for those who run the tests without mypy.
+def test_each_subsystem_implements_its_protocol(protocol: type, subsystem: str) -> None:
+    implementation = type(getattr(Metrics(), subsystem))
     methods = {n: f for n, f in vars(protocol).items() if callable(f) and not n.startswith("_")}
     assert methods
     for name, wanted in methods.items():
         theirs = list(inspect.signature(wanted).parameters.values())
-        ours = list(inspect.signature(getattr(Metrics, name)).parameters.values())
+        ours = list(inspect.signature(getattr(implementation, name)).parameters.values())
         shape = [(p.name, p.kind, p.annotation) for p in theirs]
         assert [(p.name, p.kind, p.annotation) for p in ours[: len(theirs)]] == shape, name
         assert all(p.default is not p.empty for p in ours[len(theirs) :]), name
@@ -112,7 +95,7 @@ def test_the_clock_of_these_tests_is_a_clock() -> None:
 
 def test_specified_metrics_have_their_exact_names_types_and_labels() -> None:
     metrics = Metrics()
-    metrics.disk_check_timeout("0-3")
+    metrics.drives.disk_check_timeout("0-3")
     families = {f.name: f for f in text_string_to_metric_families(metrics.render().decode())}
     rustfs = {name for name in families if name.startswith("rustfs_")}
     assert rustfs == set(SPECIFIED)
@@ -132,10 +115,10 @@ def test_everything_else_is_ours_by_name() -> None:
 @pytest.mark.parametrize(
     "bounds",
     [
-        Metrics().disk_checks.cell().bounds,
-        Metrics().config_reads.cell("iam").bounds,
-        Metrics().guard_seconds.cell("peer", "LOCK").bounds,
-        Metrics().first_byte_seconds.cell("GetObject").bounds,
+        Metrics().drives.checks.cell().bounds,
+        Metrics().identity.reads.cell("iam").bounds,
+        Metrics().guard.seconds.cell("peer", "LOCK").bounds,
+        Metrics().requests.first_byte_seconds.cell("GetObject").bounds,
     ],
 )
 def test_buckets_resolve_the_promised_bounds(bounds: Sequence[float]) -> None:
@@ -146,10 +129,10 @@ def test_buckets_resolve_the_promised_bounds(bounds: Sequence[float]) -> None:
 def test_counters_of_rare_events_exist_before_the_first() -> None:
     # A counter that appears with its first event has not grown, to Prometheus.
     metrics = Metrics(clock=HandClock())
-    metrics.drive_state("/data/disk1", DriveState.ONLINE)
-    metrics.margin_wanted({0: 4})
-    metrics.disk_check_known("0-0")
-    metrics.breaker_state("n2:9002", "bulk", 0)
+    metrics.drives.drive_state("/data/disk1", DriveState.ONLINE)
+    metrics.quorum.margin_wanted({0: 4})
+    metrics.drives.disk_check_known("0-0")
+    metrics.guard.breaker_state("n2:9002", "bulk", 0)
     found = samples(metrics)
     for name in (
         'rustfs_config_lock_timeouts_total{operation="iam"}',
@@ -172,7 +155,7 @@ def test_counters_of_rare_events_exist_before_the_first() -> None:
 def test_histogram_counts_are_cumulative_and_inclusive() -> None:
     metrics = Metrics()
     for seconds in (0.001, 2.0, 2.0001, 3.0, 99.0):
-        metrics.disk_check(seconds)
+        metrics.drives.disk_check(seconds)
     found = samples(metrics)
     name = "rustfs_disk_state_check_duration_seconds"
     assert found[f'{name}_bucket{{le="0.005"}}'] == 1
@@ -186,7 +169,7 @@ def test_histogram_counts_are_cumulative_and_inclusive() -> None:
 def test_guard_outcomes_are_counted_and_only_real_calls_are_timed() -> None:
     metrics = Metrics()
     for outcome, seconds in (("ok", 0.01), ("ok", 0.02), ("timeout", 3.0), ("refused", 0.0)):
-        metrics.guard_outcome("peer", "COMMIT", outcome, seconds)
+        metrics.guard.guard_outcome("peer", "COMMIT", outcome, seconds)
     found = samples(metrics)
     counted = 'holdfast_guard_outcomes_total{{name="COMMIT",outcome="{}",path="peer"}}'
     assert [found[counted.format(o)] for o in ("ok", "timeout", "refused")] == [2, 1, 1]
@@ -195,12 +178,12 @@ def test_guard_outcomes_are_counted_and_only_real_calls_are_timed() -> None:
 
 def test_requests() -> None:
     metrics = Metrics()
-    metrics.in_flight("GetObject", 1)
-    metrics.in_flight("GetObject", 1)
-    metrics.in_flight("GetObject", -1)
-    metrics.request("GetObject", 200, 8.0, 0.02)
-    metrics.request("HeadObject", 404, 0.3)
-    metrics.shed("s3")
+    metrics.requests.in_flight("GetObject", 1)
+    metrics.requests.in_flight("GetObject", 1)
+    metrics.requests.in_flight("GetObject", -1)
+    metrics.requests.request("GetObject", 200, 8.0, 0.02)
+    metrics.requests.request("HeadObject", 404, 0.3)
+    metrics.requests.shed("s3")
     found = samples(metrics)
     assert found['holdfast_requests_in_flight{operation="GetObject"}'] == 1
     assert found['holdfast_requests_total{operation="GetObject",status="200"}'] == 1
@@ -213,7 +196,7 @@ def test_requests() -> None:
 def test_breakers_show_their_state_and_count_changes_only() -> None:
     metrics = Metrics()
     for state in (0, 0, 2, 2, 1, 0):
-        metrics.breaker_state("n4:9002", "fast", state)
+        metrics.guard.breaker_state("n4:9002", "fast", state)
     found = samples(metrics)
     assert found['holdfast_breaker_state{class="fast",peer="n4:9002"}'] == 0
     moved = 'holdfast_breaker_transitions_total{{class="fast",peer="n4:9002",state="{}"}}'
@@ -223,73 +206,88 @@ def test_breakers_show_their_state_and_count_changes_only() -> None:
 def test_a_peer_is_lost_once_until_it_returns() -> None:
     metrics = Metrics()
     for up in (False, True, True, False, False, True, False):  # it was never there, at first
-        metrics.peer_state("n4:9002", up, 0.0, 1)
+        metrics.guard.peer_state("n4:9002", up, 0.0, 1)
     assert samples(metrics)['holdfast_peer_lost_total{peer="n4:9002"}'] == 2
 
 
 REPORTS: list[tuple[Callable[[Metrics], None], str, float]] = [
-    (lambda m: m.peer_state("p", True, 0.5, 7), 'holdfast_peer_up{peer="p"}', 1),
-    (lambda m: m.peer_state("p", True, 0.5, 7), 'holdfast_peer_suspicion{peer="p"}', 0.5),
-    (lambda m: m.peer_state("p", True, 0.5, 7), 'holdfast_peer_incarnation{peer="p"}', 7),
-    (lambda m: m.heartbeat_rtt("p", 0.002), 'holdfast_heartbeat_rtt_seconds_count{peer="p"}', 1),
-    (lambda m: m.drive_state("d", DriveState.HUNG), 'holdfast_drive_state{drive="d"}', 7),
+    (lambda m: m.guard.peer_state("p", True, 0.5, 7), 'holdfast_peer_up{peer="p"}', 1),
+    (lambda m: m.guard.peer_state("p", True, 0.5, 7), 'holdfast_peer_suspicion{peer="p"}', 0.5),
+    (lambda m: m.guard.peer_state("p", True, 0.5, 7), 'holdfast_peer_incarnation{peer="p"}', 7),
     (
-        lambda m: m.drive_operation("d", "Commit", 0.25),
+        lambda m: m.guard.heartbeat_rtt("p", 0.002),
+        'holdfast_heartbeat_rtt_seconds_count{peer="p"}',
+        1,
+    ),
+    (lambda m: m.drives.drive_state("d", DriveState.HUNG), 'holdfast_drive_state{drive="d"}', 7),
+    (
+        lambda m: m.drives.drive_operation("d", "Commit", 0.25),
         'holdfast_drive_operation_duration_seconds_sum{drive="d",operation="Commit"}',
         0.25,
     ),
-    (lambda m: m.drive_usage("d", 100, 40, 1), 'holdfast_drive_total_bytes{drive="d"}', 100),
-    (lambda m: m.drive_usage("d", 100, 40, 1), 'holdfast_drive_free_bytes{drive="d"}', 40),
-    (lambda m: m.drive_usage("d", 100, 40, 1), 'holdfast_drive_reserve_bytes{drive="d"}', 1),
+    (lambda m: m.drives.drive_usage("d", 100, 40, 1), 'holdfast_drive_total_bytes{drive="d"}', 100),
+    (lambda m: m.drives.drive_usage("d", 100, 40, 1), 'holdfast_drive_free_bytes{drive="d"}', 40),
+    (lambda m: m.drives.drive_usage("d", 100, 40, 1), 'holdfast_drive_reserve_bytes{drive="d"}', 1),
     (
-        lambda m: m.drive_sync("d", 0.5),
+        lambda m: m.drives.drive_sync("d", 0.5),
         'holdfast_drive_sync_duration_seconds_sum{drive="d"}',
         0.5,
     ),
     (
-        lambda m: m.config_read("iam", 6.0),
+        lambda m: m.identity.config_read("iam", 6.0),
         'rustfs_config_read_duration_seconds_bucket{le="7.5",operation="iam"}',
         1,
     ),
     (
-        lambda m: m.config_read_timeout("config"),
+        lambda m: m.identity.config_read_timeout("config"),
         'rustfs_config_read_timeouts_total{operation="config"}',
         1,
     ),
-    (lambda m: m.on_retry("iam"), 'rustfs_config_lock_retries_total{operation="iam"}', 1),
-    (lambda m: m.on_timeout("iam"), 'rustfs_config_lock_timeouts_total{operation="iam"}', 1),
-    (lambda m: m.on_acquired("object", 0.1), 'holdfast_lock_wait_seconds_sum{class="object"}', 0.1),
-    (lambda m: m.on_lost("iam"), 'holdfast_locks_lost_total{class="iam"}', 1),
-    (lambda m: m.locks_held(3), "holdfast_locks_held", 3),
-    (lambda m: m.locks_broken(2), "holdfast_locks_broken_total", 2),
-    (lambda m: m.set_health(0, 12, 4, 3), 'holdfast_set_drives_online{set="0"}', 12),
-    (lambda m: m.set_health(0, 12, 4, 3), 'holdfast_set_read_tolerance{set="0"}', 4),
-    (lambda m: m.set_health(0, 8, 0, -1), 'holdfast_set_write_tolerance{set="0"}', -1),
-    (lambda m: m.repair_queue(9, 61.0), "holdfast_repair_queue_depth", 9),
-    (lambda m: m.repair_queue(9, 61.0), "holdfast_repair_oldest_seconds", 61),
-    (lambda m: m.undecided(2, 5.0), "holdfast_undecided_writes", 2),
-    (lambda m: m.undecided(2, 5.0), "holdfast_undecided_oldest_seconds", 5),
-    (lambda m: m.settled("forward"), 'holdfast_settled_writes_total{direction="forward"}', 1),
-    (lambda m: m.repaired(4), "holdfast_repaired_shards_total", 4),
-    (lambda m: m.census_failures(2), "holdfast_census_failures_total", 2),
-    (lambda m: m.hedge("fast"), 'holdfast_hedges_total{class="fast"}', 1),
-    (lambda m: m.straggler("bulk"), 'holdfast_stragglers_total{class="bulk"}', 1),
-    (lambda m: m.shard_replaced("late"), 'holdfast_replaced_shards_total{reason="late"}', 1),
-    (lambda m: m.corrupt_read(), "holdfast_corrupt_reads_total", 1),
-    (lambda m: m.corrupt_block("d"), 'holdfast_rotten_blocks_total{drive="d"}', 1),
-    (lambda m: m.identity_version(12), "holdfast_identity_version", 12),
-    (lambda m: m.identity_lag(1.5), "holdfast_identity_lag_seconds", 1.5),
+    (lambda m: m.locks.on_retry("iam"), 'rustfs_config_lock_retries_total{operation="iam"}', 1),
+    (lambda m: m.locks.on_timeout("iam"), 'rustfs_config_lock_timeouts_total{operation="iam"}', 1),
     (
-        lambda m: m.scrubbed("d", 1e9),
+        lambda m: m.locks.on_acquired("object", 0.1),
+        'holdfast_lock_wait_seconds_sum{class="object"}',
+        0.1,
+    ),
+    (lambda m: m.locks.on_lost("iam"), 'holdfast_locks_lost_total{class="iam"}', 1),
+    (lambda m: m.locks.locks_held(3), "holdfast_locks_held", 3),
+    (lambda m: m.locks.locks_broken(2), "holdfast_locks_broken_total", 2),
+    (lambda m: m.quorum.set_health(0, 12, 4, 3), 'holdfast_set_drives_online{set="0"}', 12),
+    (lambda m: m.quorum.set_health(0, 12, 4, 3), 'holdfast_set_read_tolerance{set="0"}', 4),
+    (lambda m: m.quorum.set_health(0, 8, 0, -1), 'holdfast_set_write_tolerance{set="0"}', -1),
+    (lambda m: m.repair.repair_queue(9, 61.0), "holdfast_repair_queue_depth", 9),
+    (lambda m: m.repair.repair_queue(9, 61.0), "holdfast_repair_oldest_seconds", 61),
+    (lambda m: m.repair.undecided(2, 5.0), "holdfast_undecided_writes", 2),
+    (lambda m: m.repair.undecided(2, 5.0), "holdfast_undecided_oldest_seconds", 5),
+    (
+        lambda m: m.repair.settled("forward"),
+        'holdfast_settled_writes_total{direction="forward"}',
+        1,
+    ),
+    (lambda m: m.repair.repaired(4), "holdfast_repaired_shards_total", 4),
+    (lambda m: m.repair.census_failures(2), "holdfast_census_failures_total", 2),
+    (lambda m: m.quorum.hedge("fast"), 'holdfast_hedges_total{class="fast"}', 1),
+    (lambda m: m.quorum.straggler("bulk"), 'holdfast_stragglers_total{class="bulk"}', 1),
+    (
+        lambda m: m.integrity.shard_replaced("late"),
+        'holdfast_replaced_shards_total{reason="late"}',
+        1,
+    ),
+    (lambda m: m.integrity.corrupt_read(), "holdfast_corrupt_reads_total", 1),
+    (lambda m: m.integrity.corrupt_block("d"), 'holdfast_rotten_blocks_total{drive="d"}', 1),
+    (lambda m: m.identity.identity_version(12), "holdfast_identity_version", 12),
+    (lambda m: m.identity.identity_lag(1.5), "holdfast_identity_lag_seconds", 1.5),
+    (
+        lambda m: m.integrity.scrubbed("d", 1e9),
         'holdfast_scrub_last_pass_timestamp_seconds{drive="d"}',
         1e9,
     ),
     (
-        lambda m: m.build_info("0.1.0", "isa-l"),
+        lambda m: m.process.build_info("0.1.0", "isa-l"),
         'holdfast_build_info{codec="isa-l",version="0.1.0"}',
         1,
     ),
-    (lambda m: m.cascade("x"), 'holdfast_cascades_total{pattern="x"}', 1),
 ]
 
 
@@ -305,9 +303,9 @@ def test_each_report_is_exported(
 
 def test_margins_and_thin_writes() -> None:
     metrics = Metrics()
-    metrics.margin_wanted({0: 4, 1: 2})
+    metrics.quorum.margin_wanted({0: 4, 1: 2})
     for set_index, margin in ((0, 4), (0, 3), (0, 8), (1, 2), (1, 1), (2, 1), (2, 0)):
-        metrics.stripe_margin(set_index, margin)
+        metrics.quorum.stripe_margin(set_index, margin)
     found = samples(metrics)
     assert [found[f'holdfast_thin_writes_total{{set="{s}"}}'] for s in range(3)] == [1, 1, 1]
     assert found['holdfast_stripe_margin_bucket{le="3.0",set="0"}'] == 1
@@ -327,7 +325,7 @@ def test_memory_is_asked_for_when_it_is_scraped() -> None:
     metrics = Metrics()
     assert "holdfast_memory_bytes" not in samples(metrics)
     taken = iter((100, 200))
-    metrics.memory(lambda: next(taken), 512)
+    metrics.process.memory(lambda: next(taken), 512)
     found = samples(metrics)
     assert (found["holdfast_memory_bytes"], found["holdfast_memory_limit_bytes"]) == (100, 512)
     assert samples(metrics)["holdfast_memory_bytes"] == 200
@@ -339,31 +337,31 @@ def test_a_cascade_is_counted_once_shown_and_clears_by_itself() -> None:
     counted = 'holdfast_cascades_total{pattern="peer_unreachable_to_lock_timeout"}'
     active = 'holdfast_cascade_active{pattern="peer_unreachable_to_lock_timeout"}'
 
-    metrics.peer_state("n4:9002", False, 9.0, 0)  # never seen up: no failure
-    metrics.lock_timeout("iam")
+    metrics.guard.peer_state("n4:9002", False, 9.0, 0)  # never seen up: no failure
+    metrics.locks.lock_timeout("iam")
     assert samples(metrics)[counted] == 0
 
-    metrics.peer_state("n4:9002", True, 0.0, 1)
-    metrics.peer_state("n4:9002", False, 9.0, 1)
+    metrics.guard.peer_state("n4:9002", True, 0.0, 1)
+    metrics.guard.peer_state("n4:9002", False, 9.0, 1)
     clock.at += 10
-    metrics.lock_timeout("object")
-    metrics.lock_timeout("object")
+    metrics.locks.lock_timeout("object")
+    metrics.locks.lock_timeout("object")
     assert (samples(metrics)[counted], samples(metrics)[active]) == (1, 1)
-    assert metrics.cascades_active() == ("peer_unreachable_to_lock_timeout",)
+    assert metrics.cascades.active() == ("peer_unreachable_to_lock_timeout",)
     clock.at += 31
     assert (samples(metrics)[counted], samples(metrics)[active]) == (1, 0)
-    assert metrics.cascades_active() == ()
+    assert metrics.cascades.active() == ()
 
 
 def test_uploads_that_fail_after_lock_timeouts_are_a_cascade() -> None:
     clock = HandClock()
     metrics = Metrics(clock=clock)
-    metrics.lock_timeout("object")
-    metrics.request("GetObject", 503, 0.1)
-    metrics.request("PutObject", 412, 0.1)
-    assert metrics.cascades_active() == ()
-    metrics.request("PutObject", 503, 0.1)
-    assert metrics.cascades_active() == ("lock_timeout_to_upload_failed",)
+    metrics.locks.lock_timeout("object")
+    metrics.requests.request("GetObject", 503, 0.1)
+    metrics.requests.request("PutObject", 412, 0.1)
+    assert metrics.cascades.active() == ()
+    metrics.requests.request("PutObject", 503, 0.1)
+    assert metrics.cascades.active() == ("lock_timeout_to_upload_failed",)
 
 
 def test_a_family_is_bounded_whatever_its_labels() -> None:
@@ -384,7 +382,7 @@ def test_a_name_is_registered_once() -> None:
 
 def test_nodes_in_one_process_do_not_mix() -> None:
     one, two = Metrics(), Metrics()
-    one.repaired(1)
+    one.repair.repaired(1)
     assert samples(two)["holdfast_repaired_shards_total"] == 0
 
 
@@ -399,9 +397,9 @@ def test_hot_reports_stay_cheap() -> None:
 def _timed(metrics: Metrics, rounds: int) -> float:
     began = time.thread_time()
     for _ in range(rounds):
-        metrics.guard_outcome("peer", "PREPARE", "ok", 0.003)
+        metrics.guard.guard_outcome("peer", "PREPARE", "ok", 0.003)
     return time.thread_time() - began
 
 
 def test_instant_outcomes_are_names_the_guard_uses() -> None:
-    assert {"refused", "shed", "retried"} == observed.INSTANT_OUTCOMES
+    assert {"refused", "shed", "retried"} == INSTANT_OUTCOMES

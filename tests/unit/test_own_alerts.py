@@ -1,4 +1,4 @@
-"""The rules that a node judges by itself: the same as alerts.yml, on the cases that promtool proves those by."""
+"""A node's own evaluation of alerts.yml, checked against the same cases as promtool."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 import yaml
 
-from node.observe.alerts import LONG, READ, RULES, Alerts, Judge
+from node.observe.alerts import Alerts, RuleEvaluator, load_rules
 from node.observe.metrics import Metrics
+from node.observe.promql import Query
 from node.observe.samples import Window, quantile
 from tests.fakes.footprint import remembered
 from tests.unit.rules import ROOT, metric_names, read_rules
@@ -25,18 +26,40 @@ def seconds(text: str) -> float:
     return sum(int(n) * SECONDS[unit] for n, unit in re.findall(r"(\d+)([smhd])", text))
 
 
-def test_they_are_those_of_the_file() -> None:
-    """In its order, with its severities, times and summaries."""
+def test_a_node_loads_every_rule_of_the_file() -> None:
+    expected = [
+        (rule.name, rule.labels["severity"], seconds(rule.hold), metric_names(rule.expr))
+        for rule in read_rules()
+        if rule.name != ONLY_PROMETHEUS
+    ]
+    loaded = [(r.name, r.severity, r.hold_s, set(r.query.lookback_s)) for r in load_rules()]
+    assert loaded == expected
 
-    def summary(text: str) -> str:
-        return re.sub(r"{{ \$(?:labels\.)?(\w+) }}", r"{\1}", text)
 
-    there = [
-        (rule.name, rule.labels["severity"], seconds(rule.hold), summary(rule.annotations["summary"]))
-        for rule in read_rules() if rule.name != ONLY_PROMETHEUS
-    ]  # fmt: skip
-    assert [(rule.name, rule.severity, rule.hold_s, rule.summary) for rule in RULES] == there
-    assert set().union(*(metric_names(rule.expr) for rule in read_rules())) == set(READ)
+@pytest.mark.parametrize(
+    "text", ["absent(a)", "a or on () b", "a != 1", "rate(a[2h])", "sum without (b) (a)", "(a"]
+)
+def test_unsupported_promql_is_rejected(text: str) -> None:
+    with pytest.raises(ValueError, match=r"unsupported|keeps samples"):
+        Query(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("1 + 2 * a", 7),
+        ("a - 1 - 1", 1),
+        ("floor(a / 2) + 1", 2),
+        ("a > 5 or a * 2 and a", 6),
+        ("a / 0", None),
+        ("a unless a", None),
+        ('a{b="c"}', None),
+    ],
+)
+def test_operators(text: str, expected: float | None) -> None:
+    window = Window()
+    window.add(0, 0, {"a": {(): 3.0}})
+    assert Query(text).evaluate(window).get(()) == expected
 
 
 def expanded(notation: str) -> list[float | None]:
@@ -66,7 +89,7 @@ def firing(case: dict[str, Any], name: str, severity: str | None, at_s: float) -
         series.append((instance, metric, tuple(sorted(has.items())), expanded(each["values"])))
     active: set[tuple[str, str]] = set()
     for instance in {each[0] for each in series}:
-        window, judge = Window(LONG), Judge(instance)
+        evaluator = RuleEvaluator(instance)
         for number in range(int(at_s // step_s) + 1):
             samples: dict[str, dict[Any, float]] = {}
             for belongs, metric, has, values in series:
@@ -74,8 +97,8 @@ def firing(case: dict[str, Any], name: str, severity: str | None, at_s: float) -
                 if belongs == instance and value is not None:
                     samples.setdefault(metric, {})[has] = value
             now = number * step_s
-            window.take(now, now, samples)
-            found = judge.look(now, window).firing
+            evaluator.window.add(now, now, samples)
+            found = evaluator.evaluate(now).firing
         active |= {
             (alert.summary, alert.severity)
             for alert in found
@@ -94,7 +117,9 @@ def test_what_fires_there_fires_here(case: dict[str, Any]) -> None:
 
 
 def test_every_rule_has_its_cases() -> None:
-    assert Counter(case["name"].split()[0] for case in CASES).keys() == {r.name for r in RULES}
+    assert Counter(case["name"].split()[0] for case in CASES).keys() == {
+        r.name for r in load_rules()
+    }
 
 
 class Clock:
@@ -111,8 +136,8 @@ def test_a_node_reads_its_own_metrics() -> None:
     clock = Clock()
     metrics = Metrics(clock=clock)  # type: ignore[arg-type]
     alerts = Alerts("node1:9002", metrics, clock)  # type: ignore[arg-type]
-    metrics.drive_state("/data/disk1", 0)
-    metrics.drive_state("/data/disk2", 7)
+    metrics.drives.drive_state("/data/disk1", 0)
+    metrics.drives.drive_state("/data/disk2", 7)
     alerts.run_once(clock.now)
     assert not alerts.active and [alert.name for alert in alerts.pending] == ["DriveOffline"]
     for _ in range(6):
@@ -122,10 +147,10 @@ def test_a_node_reads_its_own_metrics() -> None:
     (found,) = alerts.active
     assert (found.name, found.summary) == (
         "DriveOffline",
-        "/data/disk2 of node1:9002 is not in use",
+        "/data/disk2 on node1:9002 is offline",
     )
     assert found.since_s == 1_700_000_000.0
-    metrics.drive_state("/data/disk2", 0)
+    metrics.drives.drive_state("/data/disk2", 0)
     alerts.run_once(clock.now)
     assert alerts.active == ()
 
@@ -147,9 +172,9 @@ def test_quantiles_lie_within_their_bucket() -> None:
 
 
 def test_old_samples_go() -> None:
-    window = Window(LONG)
+    window = Window(["a", "b", "c"])
     for second in range(0, 20_000, 15):
-        window.take(second, second, {LONG[0]: {(): second}})
-    assert window.growth(LONG[0], 900) == {(): pytest.approx(900, abs=300)}
-    recent, older = 3, 2 + len(LONG)  # items that a sample of either kind takes here
+        window.add(second, second, {"a": {(): second}})
+    assert Query("increase(a[15m])").evaluate(window) == {(): pytest.approx(900, abs=300)}
+    recent, older = 3, 5  # items that a sample of either kind takes here
     assert remembered(window) <= 21 * recent + 13 * older

@@ -39,7 +39,7 @@ class World:
                 for _ in range(10 if took_s else 0):
                     self.latencies.note(RequestKind.READ, node, took_s)
             self.clock.now_s += 0.5
-            self.latencies.evaluate(self.metrics)
+            self.latencies.evaluate(self.metrics.quorum)
 
     def slow(self) -> list[str]:
         return [node for node in NODES if self.latencies.is_slow(node)]

@@ -1,0 +1,207 @@
+"""Evaluates the subset of PromQL that alerts.yml uses, on a node's own recent samples.
+
+It differs from Prometheus in three ways. Rates are not extrapolated. A counter that is missing at the start of a
+range counts from 0. A range or offset that reaches back before the oldest retained sample uses that sample.
+"""
+
+from __future__ import annotations
+
+import math
+import operator
+import re
+from collections import deque
+from collections.abc import Callable
+
+from node.observe.samples import LONG_S, Labels, Vector, Window, quantile
+
+Value = float | Vector
+Expression = Callable[[Window], Value]
+
+_TOKEN = re.compile(r'"[^"]*"|[\w.]+|[=!<>]=|[=!]~|\S')
+_UNIT_S = {"s": 1, "m": 60, "h": 3600}
+_AGGREGATES: dict[str, Callable[[list[float]], float]] = {
+    "sum": sum,
+    "min": min,
+    "max": max,
+    "count": len,
+}
+_ARITHMETIC = {"+": operator.add, "-": operator.sub, "*": operator.mul, "/": operator.truediv}
+_COMPARISONS = {
+    ">": operator.gt,
+    "<": operator.lt,
+    ">=": operator.ge,
+    "<=": operator.le,
+    "==": operator.eq,
+}
+_PRECEDENCE = (("or",), ("and", "unless"), tuple(_COMPARISONS), ("+", "-"), ("*", "/"))
+
+
+def parse_duration(text: str) -> float:
+    """Converts a duration with one unit, such as "5m", to seconds."""
+    return float(text[:-1]) * _UNIT_S[text[-1]]
+
+
+class Query:
+    """A compiled expression. The constructor raises ValueError for syntax outside the supported subset.
+
+    `lookback_s` maps each metric that the expression reads to the age of the oldest sample that it needs.
+    """
+
+    def __init__(self, text: str) -> None:
+        self.lookback_s: dict[str, float] = {}
+        self._tokens = deque([*_TOKEN.findall(text), "<end>"])
+        self._root = self._binary()
+        self._expect("<end>")
+
+    def evaluate(self, window: Window) -> Vector:
+        return _vector(self._root(window))
+
+    def _accept(self, token: str) -> bool:
+        return self._tokens[0] == token and bool(self._tokens.popleft())
+
+    def _expect(self, token: str) -> None:
+        if not self._accept(token):
+            raise ValueError(f"unsupported PromQL: expected {token}, found {self._tokens[0]}")
+
+    def _binary(self, level: int = 0) -> Expression:
+        if level == len(_PRECEDENCE):
+            return self._operand()
+        left = self._binary(level + 1)
+        while self._tokens[0] in _PRECEDENCE[level]:
+            left = _combine(left, self._tokens.popleft(), self._binary(level + 1))
+        return left
+
+    def _parenthesized(self) -> Expression:
+        self._expect("(")
+        inner = self._binary()
+        self._expect(")")
+        return inner
+
+    def _operand(self) -> Expression:
+        if self._tokens[0] == "(":
+            return self._parenthesized()
+        name = self._tokens.popleft()
+        if name[0].isdigit():
+            return lambda _: float(name)
+        if name in _AGGREGATES:
+            return self._aggregate(_AGGREGATES[name])
+        if self._accept("("):
+            call = self._function(name)
+            self._expect(")")
+            return call
+        select = self._selector(name)
+        offset_s = self._duration(name) if self._accept("offset") else 0.0
+        return lambda window: select(window.since(name, offset_s)[0][1])
+
+    def _aggregate(self, fold: Callable[[list[float]], float]) -> Expression:
+        by = []
+        if self._accept("by"):
+            self._expect("(")
+            while not self._accept(")"):
+                by.append(self._tokens.popleft())
+                self._accept(",")
+        inner = self._parenthesized()
+
+        def aggregate(window: Window) -> Vector:
+            groups: dict[Labels, list[float]] = {}
+            for labels, value in _vector(inner(window)).items():
+                groups.setdefault(tuple(each for each in labels if each[0] in by), []).append(value)
+            return {labels: fold(values) for labels, values in groups.items()}
+
+        return aggregate
+
+    def _function(self, name: str) -> Expression:
+        if name == "time":
+            return lambda window: window.time_s
+        if name in ("rate", "increase", "max_over_time"):
+            metric = self._tokens.popleft()
+            select = self._selector(metric)
+            self._expect("[")
+            seconds = self._duration(metric)
+            self._expect("]")
+            return lambda window: _over_time(name, window.since(metric, seconds), select)
+        first = self._binary()
+        if name == "histogram_quantile":
+            self._expect(",")
+            buckets = self._binary()
+            return lambda window: _quantiles(_vector(buckets(window)), _vector(first(window))[()])
+        if name == "timestamp":
+            return lambda window: dict.fromkeys(_vector(first(window)), window.time_s)
+        if name in ("abs", "floor"):
+            apply = math.fabs if name == "abs" else math.floor
+            return lambda window: {key: apply(x) for key, x in _vector(first(window)).items()}
+        raise ValueError(f"unsupported PromQL function {name}")
+
+    def _selector(self, metric: str) -> Callable[[Vector], Vector]:
+        """Parses optional label matchers, and returns the filter that applies them."""
+        self.lookback_s.setdefault(metric, 0.0)
+        matchers: list[tuple[str, str, bool]] = []
+        if self._accept("{"):
+            while not self._accept("}"):
+                label, op, quoted = (self._tokens.popleft() for _ in range(3))
+                pattern = quoted[1:-1] if "~" in op else re.escape(quoted[1:-1])
+                matchers.append((label, pattern, "!" not in op))
+                self._accept(",")
+
+        def matches(labels: dict[str, str]) -> bool:
+            return all(
+                bool(re.fullmatch(pattern, labels.get(label, ""))) is wanted
+                for label, pattern, wanted in matchers
+            )
+
+        return lambda series: {key: value for key, value in series.items() if matches(dict(key))}
+
+    def _duration(self, metric: str) -> float:
+        seconds = parse_duration(self._tokens.popleft())
+        if seconds > LONG_S:
+            raise ValueError(f"a node keeps samples of {metric} for only {LONG_S:.0f} s")
+        self.lookback_s[metric] = max(seconds, self.lookback_s[metric])
+        return seconds
+
+
+def _vector(value: Value) -> Vector:
+    return value if isinstance(value, dict) else {(): value}
+
+
+def _combine(left: Expression, op: str, right: Expression) -> Expression:
+    """Returns the expression `left op right`. Series match if all their labels are equal."""
+
+    def evaluate(window: Window) -> Value:
+        a, b = left(window), right(window)
+        if not isinstance(a, dict):
+            if not isinstance(b, dict):
+                return float(_ARITHMETIC[op](a, b))
+            a = dict.fromkeys(b, a)
+        if not isinstance(b, dict):
+            b = dict.fromkeys(a, b)
+        if op == "or":
+            return b | a
+        if op in ("and", "unless"):
+            return {key: value for key, value in a.items() if (key in b) is (op == "and")}
+        pairs = [(key, value, b[key]) for key, value in a.items() if key in b]
+        if op in _COMPARISONS:
+            return {key: x for key, x, y in pairs if _COMPARISONS[op](x, y)}
+        return {key: _ARITHMETIC[op](x, y) for key, x, y in pairs if y or op != "/"}
+
+    return evaluate
+
+
+def _over_time(
+    function: str, samples: list[tuple[float, Vector]], select: Callable[[Vector], Vector]
+) -> Vector:
+    if function == "max_over_time":
+        highest: Vector = {}
+        for _, series in samples:
+            highest |= {key: max(x, highest.get(key, x)) for key, x in series.items()}
+        return select(highest)
+    (began, first), (now, last) = samples[0], samples[-1]
+    seconds = now - began if function == "rate" else 1.0
+    return {key: (x - first.get(key, 0.0)) / seconds for key, x in select(last).items() if seconds}
+
+
+def _quantiles(buckets: Vector, fraction: float) -> Vector:
+    groups: dict[Labels, list[tuple[float, float]]] = {}
+    for labels, count in buckets.items():
+        group = tuple(each for each in labels if each[0] != "le")
+        groups.setdefault(group, []).append((float(dict(labels)["le"]), count))
+    return {group: quantile(sorted(rows), fraction) for group, rows in groups.items()}
