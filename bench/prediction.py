@@ -15,7 +15,7 @@ import random
 import statistics
 from dataclasses import dataclass, field
 
-from node.observe.condition import WINDOW_S, Group
+from node.observe.condition import WINDOW_S, ConditionGroup
 
 DAY = int(86400 / WINDOW_S)  # in windows
 HOUR = DAY // 24
@@ -69,7 +69,7 @@ def play(rng: random.Random, days: int, outcome: Outcome) -> None:
     if rng.random() < 0.75:
         doomed.onset = int(min(math.exp(rng.gauss(math.log(24), 0.8)), days * 12) * HOUR)
         doomed.worst = rng.uniform(1.5, 5)
-    group, alarmed, first = Group(), [False] * 4, None
+    group, alarmed, first = ConditionGroup(), [False] * 4, None
     for now in range(end):
         load = 1.0 + math.sin(2 * math.pi * now / DAY) + rng.gauss(0, 0.3)
         for number, drive in enumerate(drives):

@@ -91,7 +91,7 @@ class AccessControl:
         expire.
         """
         services = self._services
-        audit.by(caller.principal.arn, caller.access_key)
+        audit.set_caller(caller.principal.arn, caller.access_key)
         return session.issue(
             services.identity.session_keys(session.PURPOSE),
             caller.access_key,
@@ -123,10 +123,10 @@ class AccessControl:
         """
         if "authorization" in request.headers:
             found = await self._signed(request)
-            audit.by(found.caller.principal.arn, found.caller.access_key)
+            audit.set_caller(found.caller.principal.arn, found.caller.access_key)
             return found
         found = await self._by_cookie(request)
-        audit.by(found.caller.principal.arn, found.caller.access_key)
+        audit.set_caller(found.caller.principal.arn, found.caller.access_key)
         if request.method not in _SAFE_METHODS:
             _reject_cross_site(request)
             given = request.headers.get("x-csrf-token", csrf)
@@ -255,7 +255,7 @@ class AccessControl:
         )
 
     def _audit(self, request: Request, requester: Requester, action: str) -> None:
-        audit.does(action)
+        audit.set_action(action)
         if not action.partition(":")[2].startswith(("Get", "List")):
             self._services.log.info(
                 "admin change",

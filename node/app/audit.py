@@ -13,7 +13,7 @@ from node.errors import ConfigError, Unavailable
 from node.http.asgi import Receive, Scope, Send
 from node.http.proxies import sender
 from node.observe import audit
-from node.observe.audit import Deed
+from node.observe.audit import AuditRecord
 from node.observe.audit_log import AuditLog, Outbox, PlainFile, to_syslog, to_webhook
 from node.observe.log import get_logger
 from node.observe.metrics import Metrics
@@ -86,7 +86,7 @@ class AuditMiddleware:
             await _refuse(send)
             return
         began, headers = self._clock.monotonic(), dict(scope["headers"])
-        record = Deed(
+        record = AuditRecord(
             time=datetime.fromtimestamp(self._clock.now(), UTC).isoformat(timespec="milliseconds"),
             node=self._settings.node,
             client=sender(scope, self._settings.trusted_proxies)[0],
@@ -96,19 +96,19 @@ class AuditMiddleware:
         )
         length = headers.get(b"content-length", b"")
         record.received_bytes = int(length) if length.isdigit() and len(length) < 19 else 0
-        token = audit.present.set(record)
+        token = audit.current_record.set(record)
         try:
             await self._app(scope, receive, send)
         finally:
-            audit.present.reset(token)
-            if audit.is_one(record):
+            audit.current_record.reset(token)
+            if audit.should_log(record):
                 record.seconds = round(self._clock.monotonic() - began, 6)
                 if not record.who:
                     claim = _CLAIM.search(
                         headers.get(b"authorization", b"") or scope["query_string"]
                     )
                     record.key, record.claimed = (claim[1].decode(), True) if claim else ("", False)
-                self._log.note(audit.line_of(record))
+                self._log.note(audit.encode_line(record))
 
 
 async def _refuse(send: Send) -> None:

@@ -51,7 +51,7 @@ from node.observe.health import Health, Snapshot
 from node.observe.history import History
 from node.observe.log import get_logger, request_id
 from node.observe.metrics import Metrics
-from node.observe.recent import Ring, TracedRequest
+from node.observe.recent import RingBuffer, TracedRequest
 from node.peer_api.inbound import Handler, Inbound, PeerContext
 from node.quorum.epoch_cache import EpochCache
 from node.rpc.auth import ClusterKeys, IncarnationTable
@@ -219,7 +219,7 @@ class Node:
         )
         self.health = Health(self._snapshot)
         self.facts: StatusExchange = StatusExchange(self)
-        self.trace: Ring[TracedRequest] = Ring(RECENT_REQUESTS)
+        self.trace: RingBuffer[TracedRequest] = RingBuffer(RECENT_REQUESTS)
         self.history = History(self.metrics, self.clock)
         self.alerts = Alerts(settings.node, self.metrics, self.clock)
         self.issuers = TokenVerifier(machine.fetch, self.guard, self.clock)
@@ -303,7 +303,7 @@ class Node:
     def ready_engine(self, *, explain: bool = False) -> Engine:
         """Returns the started engine or raises NotReady. `explain` names the cause, which only operators may see."""
         if self.engine is None or not self.engine.started:
-            cause = snapshot(self).hindrance if explain else ""
+            cause = snapshot(self).not_ready_reason if explain else ""
             raise NotReady(f"the node is {cause or 'waiting for its cluster'}")
         return self.engine
 
@@ -370,9 +370,9 @@ class Node:
     # ---- what it says for its workers, too --------------------------------------------------------
     def _snapshot(self) -> Snapshot:
         found = snapshot(self)
-        if self.supervisor is None or found.hindrance or not self.supervisor.is_starting:
+        if self.supervisor is None or found.not_ready_reason or not self.supervisor.is_starting:
             return found
-        return replace(found, hindrance="its workers are starting")
+        return replace(found, not_ready_reason="its workers are starting")
 
     def _used_bytes(self) -> int:
         workers = 0 if self.supervisor is None else self.supervisor.used_bytes()

@@ -54,7 +54,7 @@ from node.limits import (
 )
 from node.minio_admin.dispatch import MinioAdminDispatcher
 from node.observe.log import recent
-from node.observe.shares import Giver
+from node.observe.worker_metrics import MetricsReporter
 from node.rpc.errors import PeerRefused
 from node.runtime.scheduling import aligned_delay
 from node.s3.app import S3App
@@ -93,7 +93,7 @@ class Worker(Node):
         super().__init__(settings, machine, incarnation=start.incarnation, number=start.number)
         self.epochs = self._written = SharedEpochCache(all_heard=False)
         self.notify_bucket_change = self._notify_main_process
-        self._metric_sender = Giver(self.metrics)
+        self._metric_sender = MetricsReporter(self.metrics)
         self._last_seen_at = self.clock.monotonic()
 
     # ---- the node's own process --------------------------------------------------------------------

@@ -131,7 +131,7 @@ class RequestMiddleware:
             await self._send_error(scope, reply, error)
         finally:
             if not scope["path"].startswith("/static/"):
-                audit.ended(request_id, reply.status)
+                audit.set_result(request_id, reply.status)
             if reply.status >= 500:
                 self._log.warning(
                     "console request failed",

@@ -119,7 +119,7 @@ class QueryApi:
         headers.append((b"Content-Length", str(len(text)).encode()))
         await send({"type": "http.response.start", "status": status, "headers": headers})
         await send({"type": "http.response.body", "body": text})
-        audit.ended(request_id, status, error=code, sent_bytes=len(text))
+        audit.set_result(request_id, status, error=code, sent_bytes=len(text))
         self._metrics.request(action.name, status, self._clock.monotonic() - began)
 
     def _note(self, name: str, request_id: str, error: Exception, fault: errors.Fault) -> None:
@@ -167,7 +167,7 @@ class QueryApi:
             caller = await self._authenticate(scope, row, body, until)
         directory = await self._identity().directory(deadline=until)
         given = parameters.read(form, row.parameters, row.unsupported)
-        audit.does(f"{row.service}:{row.name}", given)
+        audit.set_action(f"{row.service}:{row.name}", given)
         call = Call(
             caller=caller,
             given=_as_stored(given, directory.identities.get(caller.principal.account)),
@@ -200,7 +200,7 @@ class QueryApi:
                 raise content_sha256_mismatch(found.auth.payload_sha256, digest)
         elif found.auth.payload is not PayloadKind.UNSTATED:
             raise AuthError("SignatureDoesNotMatch", "The signature must cover the request body.")
-        audit.by(found.caller.principal.arn, found.caller.access_key)
+        audit.set_caller(found.caller.principal.arn, found.caller.access_key)
         return found.caller
 
     def _authorize(self, call: Call, row: Action) -> None:

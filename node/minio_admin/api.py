@@ -99,7 +99,7 @@ class MinioAdminApi:
         headers.append((b"Content-Type", kind))
         await send({"type": "http.response.start", "status": status, "headers": headers})
         await send({"type": "http.response.body", "body": body})
-        audit.ended(request_id, status, error=code, sent_bytes=len(body))
+        audit.set_result(request_id, status, error=code, sent_bytes=len(body))
         self._metrics.request(name, status, self._clock.monotonic() - began)
 
     def _note(self, name: str, error: Exception, fault: errors.Fault) -> None:
@@ -117,8 +117,8 @@ class MinioAdminApi:
             scope["method"], scope["raw_path"], scope["query_string"], scope["headers"]
         )
         found = await self._identity().authenticate(parts, deadline=until, scope=_SCOPE)
-        audit.by(found.caller.principal.arn, found.caller.access_key)
-        audit.does(f"minio:{path}")
+        audit.set_caller(found.caller.principal.arn, found.caller.access_key)
+        audit.set_action(f"minio:{path}")
         if route is None:
             raise Refused(
                 "NotImplemented",

@@ -24,12 +24,12 @@ AUDIT_FIELD_CHARACTERS = 1024  # limit of every other text field
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-_ON_WHOM = (
+_TARGET_PARAMETERS = (
     "UserName", "GroupName", "RoleName", "PolicyName", "PolicyArn", "RoleArn", "AccessKeyId", "AccountName",
 )  # fmt: skip
 
 
-class Deed(msgspec.Struct, omit_defaults=True):
+class AuditRecord(msgspec.Struct, omit_defaults=True):
     """One line of the audit log. `key` is the access key ID. `status` is 0 if the client disconnected first."""
 
     time: str
@@ -51,41 +51,48 @@ class Deed(msgspec.Struct, omit_defaults=True):
     seconds: float = 0.0
 
 
-present: contextvars.ContextVar[Deed | None] = contextvars.ContextVar("audit", default=None)
+current_record: contextvars.ContextVar[AuditRecord | None] = contextvars.ContextVar(
+    "audit", default=None
+)
 
 
-def by(arn: str, access_key: str) -> None:
+def set_caller(arn: str, access_key: str) -> None:
     """Records the authenticated caller of the current request."""
-    if (deed := present.get()) is not None:
-        deed.who, deed.key = arn, access_key
+    if (entry := current_record.get()) is not None:
+        entry.who, entry.key = arn, access_key
 
 
-def does(action: str, given: Mapping[str, object] | None = None) -> None:
+def set_action(action: str, given: Mapping[str, object] | None = None) -> None:
     """Records the policy action of the current request, and the parameters that name its target."""
-    if (deed := present.get()) is not None:
-        deed.action = action
+    if (entry := current_record.get()) is not None:
+        entry.action = action
         if given:
-            deed.on = {name: str(given[name]) for name in _ON_WHOM if given.get(name)}
+            entry.on = {name: str(given[name]) for name in _TARGET_PARAMETERS if given.get(name)}
 
 
-def ended(request_id: str, status: int, *, error: str = "", sent_bytes: int = 0) -> None:
+def set_result(request_id: str, status: int, *, error: str = "", sent_bytes: int = 0) -> None:
     """Records the result of the current request."""
-    if (deed := present.get()) is not None:
-        deed.id, deed.status, deed.error, deed.sent_bytes = request_id, status, error, sent_bytes
+    if (entry := current_record.get()) is not None:
+        entry.id, entry.status, entry.error, entry.sent_bytes = (
+            request_id,
+            status,
+            error,
+            sent_bytes,
+        )
 
 
-def is_one(deed: Deed) -> bool:
+def should_log(entry: AuditRecord) -> bool:
     """Returns whether an API layer handled the request. Health checks and metrics scrapes are not logged."""
-    return bool(deed.id or deed.who or deed.action)
+    return bool(entry.id or entry.who or entry.action)
 
 
-def line_of(deed: Deed) -> bytes:
+def encode_line(entry: AuditRecord) -> bytes:
     """Encodes a record as a line of JSON."""
     with contextlib.suppress(UnicodeEncodeError):  # a lone surrogate
-        line = msgspec.json.encode(deed)
+        line = msgspec.json.encode(entry)
         if len(line) <= AUDIT_FIELD_CHARACTERS and line.isascii() and b"\x7f" not in line:
             return line + b"\n"  # fast path for nearly every line
-    return _bounded(msgspec.to_builtins(deed)) + b"\n"
+    return _truncated(msgspec.to_builtins(entry)) + b"\n"
 
 
 def within_limit(line: bytes) -> bytes:
@@ -93,13 +100,13 @@ def within_limit(line: bytes) -> bytes:
     if len(line) <= AUDIT_LINE_BYTES and b"\x7f" not in line:
         return line
     try:
-        record = msgspec.to_builtins(msgspec.json.decode(line, type=Deed))
+        record = msgspec.to_builtins(msgspec.json.decode(line, type=AuditRecord))
     except (msgspec.DecodeError, UnicodeDecodeError):
         record = {"unreadable": line.decode("latin-1")}
-    return _bounded(record)
+    return _truncated(record)
 
 
-def _bounded(record: dict[str, Any]) -> bytes:
+def _truncated(record: dict[str, Any]) -> bytes:
     """Applies the limit of each field, then shortens the longest ones until the line fits."""
     texts = {name: value for name, value in record.items() if isinstance(value, str)}
     texts |= {f"on.{name}": value for name, value in record.get("on", {}).items()}

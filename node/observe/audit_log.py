@@ -25,10 +25,10 @@ from node.runtime.ports import Clock
 
 AUDIT_SYNC_S = 0.2  # interval between syncs
 AUDIT_OUTBOX_BYTES = 256 * MIB  # disk space for undelivered lines
-AUDIT_SEND_S = 30.0
-AUDIT_REST_S = 0.5  # poll interval, doubled after each failure
-AUDIT_REST_MOST_S = 60.0
-AUDIT_LAST_S = 2.0  # for flushing buffered lines at shutdown
+AUDIT_SEND_TIMEOUT_S = 30.0
+AUDIT_BACKOFF_S = 0.5  # poll interval, doubled after each failure
+MAX_AUDIT_BACKOFF_S = 60.0
+AUDIT_FLUSH_TIMEOUT_S = 2.0  # for flushing buffered lines at shutdown
 _SUFFIX = ".jsonl"
 _PRIORITY = 13 * 8 + 6  # log audit, informational
 
@@ -58,9 +58,9 @@ class PlainFile:
 class Outbox:
     """A durable queue of undelivered lines, stored as numbered segment files. Not thread-safe."""
 
-    def __init__(self, folder: Path, most_bytes: int = AUDIT_OUTBOX_BYTES) -> None:
+    def __init__(self, folder: Path, max_bytes: int = AUDIT_OUTBOX_BYTES) -> None:
         self._folder = folder
-        self._most_bytes = most_bytes
+        self._max_bytes = max_bytes
         folder.mkdir(parents=True, exist_ok=True)
         there = self.segments()
         self.waiting_bytes = sum(path.stat().st_size for path in there)
@@ -73,10 +73,10 @@ class Outbox:
 
     def append(self, data: bytes) -> None:
         """Appends and syncs `data`. Raises OSError on failure or if the outbox is full."""
-        if self.waiting_bytes + len(data) > self._most_bytes:
+        if self.waiting_bytes + len(data) > self._max_bytes:
             raise OSError("the outbox is full")
         if self._written >= AUDIT_BATCH_BYTES:
-            self._begin_another()
+            self._start_segment()
         _append(self._path(self._number), data)
         self._written += len(data)
         self.waiting_bytes += len(data)
@@ -87,7 +87,7 @@ class Outbox:
         if oldest is None:
             return b""
         if oldest == self._path(self._number):
-            self._begin_another()
+            self._start_segment()
         data = oldest.read_bytes()
         return data[: data.rfind(b"\n") + 1] or b"\n"
 
@@ -97,7 +97,7 @@ class Outbox:
         self.waiting_bytes -= oldest.stat().st_size
         oldest.unlink()
 
-    def _begin_another(self) -> None:
+    def _start_segment(self) -> None:
         self._number += 1
         self._written = 0
 
@@ -169,7 +169,7 @@ class AuditLog:
 
     def __init__(
         self,
-        place: PlainFile | Outbox,
+        storage: PlainFile | Outbox,
         send: Send | None,
         *,
         refuses: bool,
@@ -178,7 +178,7 @@ class AuditLog:
         log: Log,
     ) -> None:
         self.refuses = refuses
-        self._place = place
+        self._storage = storage
         self._send = send
         self._clock = clock
         self._observer = observer
@@ -203,19 +203,19 @@ class AuditLog:
 
     async def run(self) -> None:
         """Stores and delivers lines until cancelled."""
-        await asyncio.gather(self._store_for_ever(), self._deliver_for_ever())
+        await asyncio.gather(self._store_loop(), self._deliver_loop())
 
     async def stop(self) -> None:
         """Flushes buffered lines to disk, within a short timeout."""
         try:
-            async with asyncio.timeout(AUDIT_LAST_S):
+            async with asyncio.timeout(AUDIT_FLUSH_TIMEOUT_S):
                 await self._store()  # the write in progress
                 await self._store()  # lines added since it began
         except TimeoutError:
             self._log.warning("audit log flush timed out; last lines not on disk")
         self._thread.shutdown(wait=False)
 
-    async def _store_for_ever(self) -> None:
+    async def _store_loop(self) -> None:
         while True:
             await self._clock.sleep(AUDIT_SYNC_S)
             await self._store()
@@ -233,42 +233,42 @@ class AuditLog:
         self._lines = []
         data = b"".join(lines)
         try:
-            await self._in_thread(lambda: self._place.append(data))
+            await self._in_thread(lambda: self._storage.append(data))
         except OSError as error:
             self._lines = lines + self._lines
-            self._tell(f"cannot store lines: {error}")
+            self._report(f"cannot store lines: {error}")
             return
         self._size_bytes -= len(data)
         if self._send is None:
-            self._tell("")
+            self._report("")
 
-    async def _deliver_for_ever(self) -> None:
-        place, send = self._place, self._send
-        if send is None or not isinstance(place, Outbox):
+    async def _deliver_loop(self) -> None:
+        storage, send = self._storage, self._send
+        if send is None or not isinstance(storage, Outbox):
             return
-        rest_s = AUDIT_REST_S
+        backoff_s = AUDIT_BACKOFF_S
         while True:
-            self._observer.audit_waiting(place.waiting_bytes)
+            self._observer.audit_waiting(storage.waiting_bytes)
             try:
-                data = await self._in_thread(place.take)
+                data = await self._in_thread(storage.take)
                 if data:
-                    async with asyncio.timeout(AUDIT_SEND_S):
+                    async with asyncio.timeout(AUDIT_SEND_TIMEOUT_S):
                         await send(data)
-                    await self._in_thread(place.forget)
+                    await self._in_thread(storage.forget)
             except (Unavailable, TimeoutError, OSError) as error:
-                self._tell(f"cannot deliver lines: {error or 'timed out'}")
-                rest_s = min(2 * rest_s, AUDIT_REST_MOST_S)
+                self._report(f"cannot deliver lines: {error or 'timed out'}")
+                backoff_s = min(2 * backoff_s, MAX_AUDIT_BACKOFF_S)
             else:
-                self._tell("")
-                rest_s = AUDIT_REST_S
+                self._report("")
+                backoff_s = AUDIT_BACKOFF_S
                 if data:
                     continue
-            await self._clock.sleep(rest_s)
+            await self._clock.sleep(backoff_s)
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
-    def _tell(self, problem: str) -> None:
+    def _report(self, problem: str) -> None:
         """Logs the start and the end of a problem, once each."""
         if problem and not self._problem:
             self._log.warning("audit log blocked", reason=problem)

@@ -22,19 +22,19 @@ from dataclasses import dataclass
 
 WINDOW_S = 15.0
 ALLOWANCE = 0.5  # doublings that count as noise
-HIGHEST = 3.0  # the most that one window adds to the drift
+MAX_DRIFT_PER_WINDOW = 3.0  # the most that one window adds to the drift
 DRIFT_ALARM = 480.0
 ERROR_ALARM = 6.0
-ERRORS_HALVED_S = 3600.0
-SETTLING = 40  # windows needed to learn the baseline
-MEMORY = 1 / 5760  # learning rate of the baseline: one day of windows
-RECENT = 0.35  # weight of the newest window in the level
+ERROR_HALF_LIFE_S = 3600.0
+WARMUP_WINDOWS = 40  # windows needed to learn the baseline
+BASELINE_WEIGHT = 1 / 5760  # learning rate of the baseline: one day of windows
+LEVEL_WEIGHT = 0.35  # weight of the newest window in the level
 AVOID_READS_AT, AVOID_WRITES_AT = 2.0, 3.3  # doublings: 4 and 10 times as slow as usual
-LEAVE_AT = 0.6  # hysteresis: a step is left at this fraction of its threshold
+HYSTERESIS = 0.6  # hysteresis: a step is left at this fraction of its threshold
 FASTEST_S = 1e-5
 
 
-class Step(enum.IntEnum):
+class Avoidance(enum.IntEnum):
     """How strongly requests avoid a drive or peer. The values are exported as a metric."""
 
     PREFERRED = 0
@@ -44,19 +44,19 @@ class Step(enum.IntEnum):
 
 
 @dataclass(slots=True)
-class Member:
+class MemberCondition:
     """The latency and error statistics of one drive or peer."""
 
     total: float = 0.0  # sum of log2(seconds) in the current window
     count: int = 0
-    usual: float | None = None
+    baseline: float | None = None
     windows: int = 0
     level: float = 0.0
     drift: float = 0.0
     errors: float = 0.0
     out: bool | None = None  # None until first reported
     warned: bool = False  # SMART predicts a failure
-    step: Step = Step.PREFERRED
+    step: Avoidance = Avoidance.PREFERRED
     failing: bool = False
 
     @property
@@ -79,17 +79,17 @@ class Member:
         return "slower than usual for hours"
 
 
-class Group:
+class ConditionGroup:
     """The drives or the peers of one node. With fewer than three members, each is compared only with its own past."""
 
     def __init__(self) -> None:
-        self.members: dict[str, Member] = {}
+        self.members: dict[str, MemberCondition] = {}
         self._closes_at: float | None = None
 
-    def member(self, name: str) -> Member:
+    def member(self, name: str) -> MemberCondition:
         found = self.members.get(name)
         if found is None:
-            found = self.members[name] = Member()
+            found = self.members[name] = MemberCondition()
         return found
 
     def took(self, name: str, seconds: float, now: float) -> None:
@@ -107,7 +107,7 @@ class Group:
         """Records an error, such as a hang or a corrupt block."""
         member = self.member(name)
         member.errors += weight
-        _judge(member)
+        _evaluate(member)
 
     def set_out(self, name: str, out: bool) -> None:
         """Records whether the member is out of service. Each transition to out of service counts as an error."""
@@ -115,63 +115,65 @@ class Group:
         if out and member.out is False:
             member.errors += 1.0
         member.out = out
-        _judge(member)
+        _evaluate(member)
 
     def set_warned(self, name: str, warned: bool) -> None:
         """Records whether SMART predicts that the drive will fail."""
         member = self.member(name)
         member.warned = warned
-        _judge(member)
+        _evaluate(member)
 
     def notices(self) -> list[str]:
         """Returns warnings about failing and avoided members. Members that are out of service are reported
         elsewhere.
         """
-        said = []
+        notices = []
         for name, member in self.members.items():
             if member.failing:
-                said.append(f"{name} is likely to fail soon: {member.reason}")
-            elif Step.PREFERRED < member.step < Step.OUT:
-                said.append(f"{name} is being avoided: {member.reason}")
-        return said
+                notices.append(f"{name} is likely to fail soon: {member.reason}")
+            elif Avoidance.PREFERRED < member.step < Avoidance.OUT:
+                notices.append(f"{name} is being avoided: {member.reason}")
+        return notices
 
     def close_window(self) -> None:
         """Updates the statistics at the end of a window. Public so that recorded traces can be replayed."""
         measured = {n: m.total / m.count for n, m in self.members.items() if m.count}
         middle = statistics.median(measured.values()) if len(measured) > 2 else 0.0
-        forgotten = 0.5 ** (WINDOW_S / ERRORS_HALVED_S)
+        decay = 0.5 ** (WINDOW_S / ERROR_HALF_LIFE_S)
         for name, member in self.members.items():
-            member.errors *= forgotten
+            member.errors *= decay
             if name in measured:
                 _learn(member, measured[name] - middle)
-            _judge(member)
+            _evaluate(member)
 
 
-def _learn(member: Member, distance: float) -> None:
+def _learn(member: MemberCondition, distance: float) -> None:
     member.total, member.count = 0.0, 0
     member.windows += 1
-    if member.usual is None:
-        member.usual = distance
-    excess = distance - member.usual
-    if member.windows <= SETTLING:
-        member.usual += excess / member.windows
+    if member.baseline is None:
+        member.baseline = distance
+    excess = distance - member.baseline
+    if member.windows <= WARMUP_WINDOWS:
+        member.baseline += excess / member.windows
         return
-    member.usual += MEMORY * min(max(excess, -1.0), 1.0)  # clamped to limit the effect of outliers
-    member.level += RECENT * (excess - member.level)
-    member.drift = max(0.0, member.drift + min(excess, HIGHEST) - ALLOWANCE)
+    member.baseline += BASELINE_WEIGHT * min(
+        max(excess, -1.0), 1.0
+    )  # clamped to limit the effect of outliers
+    member.level += LEVEL_WEIGHT * (excess - member.level)
+    member.drift = max(0.0, member.drift + min(excess, MAX_DRIFT_PER_WINDOW) - ALLOWANCE)
     member.drift = min(member.drift, 2 * DRIFT_ALARM)  # capped so that the alarm can clear
 
 
-def _judge(member: Member) -> None:
-    ease = {step: LEAVE_AT if member.step >= step else 1.0 for step in Step}
+def _evaluate(member: MemberCondition) -> None:
+    ease = {step: HYSTERESIS if member.step >= step else 1.0 for step in Avoidance}
     if member.out:
-        member.step = Step.OUT
-    elif member.level >= AVOID_WRITES_AT * ease[Step.AVOIDED_FOR_WRITES]:
-        member.step = Step.AVOIDED_FOR_WRITES
-    elif member.level >= AVOID_READS_AT * ease[Step.AVOIDED_FOR_READS] or member.errors >= 3.0:
-        member.step = Step.AVOIDED_FOR_READS
+        member.step = Avoidance.OUT
+    elif member.level >= AVOID_WRITES_AT * ease[Avoidance.AVOIDED_FOR_WRITES]:
+        member.step = Avoidance.AVOIDED_FOR_WRITES
+    elif member.level >= AVOID_READS_AT * ease[Avoidance.AVOIDED_FOR_READS] or member.errors >= 3.0:
+        member.step = Avoidance.AVOIDED_FOR_READS
     else:
-        member.step = Step.PREFERRED
+        member.step = Avoidance.PREFERRED
     limit = 0.5 if member.failing else 1.0
     member.failing = (
         member.warned or member.drift >= DRIFT_ALARM * limit or member.errors >= ERROR_ALARM * limit

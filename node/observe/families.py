@@ -34,7 +34,7 @@ CALL_BOUNDS_S = (
 REQUEST_BOUNDS_S = (*CALL_BOUNDS_S[1:], 30.0, 60.0, 300.0)
 
 
-class Number:
+class ValueCell:
     """The value of one counter or gauge."""
 
     __slots__ = ("value",)
@@ -43,7 +43,7 @@ class Number:
         self.value = 0.0
 
 
-class Spread:
+class HistogramCell:
     """The buckets of one histogram. `bounds` ascend, and the last count is the overflow bucket."""
 
     __slots__ = ("bounds", "counts", "sum")
@@ -113,11 +113,11 @@ class Family(Collector, Generic[C]):
         return len(self._cells)
 
 
-class Counters(Family[Number]):
+class Counters(Family[ValueCell]):
     """A family of counters. The exposition appends `_total` to the name."""
 
-    def _make(self) -> Number:
-        return Number()
+    def _make(self) -> ValueCell:
+        return ValueCell()
 
     def describe(self) -> Iterable[Metric]:
         yield CounterMetricFamily(self.name, self.documentation, labels=self.labels)
@@ -129,9 +129,9 @@ class Counters(Family[Number]):
         yield family
 
 
-class Gauges(Family[Number]):
-    def _make(self) -> Number:
-        return Number()
+class Gauges(Family[ValueCell]):
+    def _make(self) -> ValueCell:
+        return ValueCell()
 
     def describe(self) -> Iterable[Metric]:
         yield GaugeMetricFamily(self.name, self.documentation, labels=self.labels)
@@ -170,7 +170,7 @@ class Computed(Collector):
         yield family
 
 
-class Histograms(Family[Spread]):
+class Histograms(Family[HistogramCell]):
     def __init__(
         self,
         registry: CollectorRegistry,
@@ -185,8 +185,8 @@ class Histograms(Family[Spread]):
         self._bounds = tuple(bounds)
         super().__init__(registry, name, documentation, labels, known=known)
 
-    def _make(self) -> Spread:
-        return Spread(self._bounds)
+    def _make(self) -> HistogramCell:
+        return HistogramCell(self._bounds)
 
     def describe(self) -> Iterable[Metric]:
         yield HistogramMetricFamily(self.name, self.documentation, labels=self.labels)

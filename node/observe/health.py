@@ -12,11 +12,11 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-Answer = tuple[bool, dict[str, Any]]
+HealthResult = tuple[bool, dict[str, Any]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SetShape:
+class SetLayout:
     """The layout of an erasure set with `k` data shards. `drives` maps each node to its number of drives in the set."""
 
     index: int
@@ -54,12 +54,12 @@ class Snapshot:
     me: str
     nodes: tuple[str, ...]
     alive: frozenset[str]
-    sets: tuple[SetShape, ...]
+    sets: tuple[SetLayout, ...]
     offline: Mapping[tuple[str, int], int] = field(default_factory=dict)
     lock_servers: int | None = None  # servers that grant locks; None means every online node
     lock_nodes: tuple[str, ...] | None = None  # nodes whose majority grants a lock; None means all
     identity_ready: bool = True
-    hindrance: str = ""
+    not_ready_reason: str = ""
 
     def __post_init__(self) -> None:
         assert self.me in self.alive and self.alive <= set(self.nodes), (self.me, self.alive)
@@ -82,7 +82,7 @@ def set_health(snapshot: Snapshot, *, without: Collection[str] = ()) -> tuple[Se
     return tuple(_set_health(snapshot, shape, without) for shape in snapshot.sets)
 
 
-def _set_health(snapshot: Snapshot, shape: SetShape, without: Collection[str]) -> SetHealth:
+def _set_health(snapshot: Snapshot, shape: SetLayout, without: Collection[str]) -> SetHealth:
     online = sum(
         max(0, count - snapshot.offline.get((node, shape.index), 0))
         for node, count in shape.drives.items()
@@ -106,33 +106,33 @@ def lock_tolerance(snapshot: Snapshot, *, without: Collection[str] = ()) -> int:
     return serving - (len(servers) // 2 + 1)
 
 
-def live(snapshot: Snapshot) -> Answer:
+def live(snapshot: Snapshot) -> HealthResult:
     """Always succeeds, because a restart would fix none of the problems that the other checks report."""
     return True, {"status": "live", "node": snapshot.me}
 
 
-def ready(snapshot: Snapshot) -> Answer:
+def ready(snapshot: Snapshot) -> HealthResult:
     """Checks that this node can serve reads."""
     reasons = _own_reasons(snapshot) + _read_reasons(snapshot)
     return not reasons, _details("ready", snapshot, reasons)
 
 
-def ready_write(snapshot: Snapshot) -> Answer:
+def ready_write(snapshot: Snapshot) -> HealthResult:
     """Checks that this node reaches a write quorum of every erasure set and of the lock servers."""
     reasons = _own_reasons(snapshot) + _write_reasons(snapshot, ())
     return not reasons, _details("ready", snapshot, reasons)
 
 
-def cluster(snapshot: Snapshot, maintenance: bool) -> Answer:
+def cluster(snapshot: Snapshot, maintenance: bool) -> HealthResult:
     """Checks that every erasure set has a write quorum; with `maintenance`, that it would without this node."""
     without = (snapshot.me,) if maintenance else ()
-    reasons = _forming_reasons(snapshot) + _write_reasons(snapshot, without)
+    reasons = _bootstrap_reasons(snapshot) + _write_reasons(snapshot, without)
     return not reasons, _details("healthy", snapshot, reasons, without)
 
 
-def cluster_read(snapshot: Snapshot) -> Answer:
+def cluster_read(snapshot: Snapshot) -> HealthResult:
     """Checks that every erasure set has a read quorum."""
-    reasons = _forming_reasons(snapshot) + _read_reasons(snapshot)
+    reasons = _bootstrap_reasons(snapshot) + _read_reasons(snapshot)
     return not reasons, _details("healthy", snapshot, reasons)
 
 
@@ -142,29 +142,33 @@ class Health:
     def __init__(self, snapshot: Callable[[], Snapshot]) -> None:
         self._snapshot = snapshot
 
-    def live(self) -> Answer:
+    def live(self) -> HealthResult:
         return live(self._snapshot())
 
-    def ready(self) -> Answer:
+    def ready(self) -> HealthResult:
         return ready(self._snapshot())
 
-    def ready_write(self) -> Answer:
+    def ready_write(self) -> HealthResult:
         return ready_write(self._snapshot())
 
-    def cluster(self, maintenance: bool) -> Answer:
+    def cluster(self, maintenance: bool) -> HealthResult:
         return cluster(self._snapshot(), maintenance)
 
-    def cluster_read(self) -> Answer:
+    def cluster_read(self) -> HealthResult:
         return cluster_read(self._snapshot())
 
 
 # ---- reasons -------------------------------------------------------------------------------------------
-def _forming_reasons(snapshot: Snapshot) -> list[str]:
-    return [] if snapshot.sets else [snapshot.hindrance or "the cluster is not initialized yet"]
+def _bootstrap_reasons(snapshot: Snapshot) -> list[str]:
+    return (
+        [] if snapshot.sets else [snapshot.not_ready_reason or "the cluster is not initialized yet"]
+    )
 
 
 def _own_reasons(snapshot: Snapshot) -> list[str]:
-    reasons = [snapshot.hindrance] if snapshot.hindrance else _forming_reasons(snapshot)
+    reasons = (
+        [snapshot.not_ready_reason] if snapshot.not_ready_reason else _bootstrap_reasons(snapshot)
+    )
     if not snapshot.identity_ready:
         reasons.append("identities are not loaded yet")
     return reasons

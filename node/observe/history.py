@@ -18,7 +18,7 @@ from node.observe.metrics import Metrics
 from node.runtime.ports import Clock
 
 
-class Step(msgspec.Struct, array_like=True, frozen=True, gc=False):
+class Interval(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The activity in `seconds` from the wall clock time `at_s`. Sent between nodes, so fields are only appended.
 
     `answers` and `syncs` are histograms over REQUEST_BOUNDS_S and CALL_BOUNDS_S, each with a final overflow bucket.
@@ -39,7 +39,7 @@ class HistoryPage(msgspec.Struct, array_like=True, frozen=True):
 
     now_s: float
     step_s: int
-    steps: tuple[Step, ...]
+    steps: tuple[Interval, ...]
 
 
 class _Totals(NamedTuple):
@@ -70,7 +70,7 @@ def _counts(family: Histograms, bounds: int) -> tuple[int, ...]:
     return tuple(map(sum, zip(*rows, strict=True))) if rows else (0,) * (bounds + 1)
 
 
-def _grown(before: tuple[int, ...], after: tuple[int, ...]) -> tuple[int, ...]:
+def _increase(before: tuple[int, ...], after: tuple[int, ...]) -> tuple[int, ...]:
     return tuple(new - old for old, new in zip(before, after, strict=True))
 
 
@@ -79,7 +79,7 @@ class _Track:
 
     def __init__(self, step_s: int, kept: int) -> None:
         self.step_s = step_s
-        self.steps: deque[Step] = deque(maxlen=kept)
+        self.steps: deque[Interval] = deque(maxlen=kept)
         self._number: int | None = None  # index of the current interval
         self._began = 0.0
         self._before: _Totals | None = None
@@ -93,19 +93,19 @@ class _Track:
             self._keep(self._step(self._number * self.step_s, now - self._began, before, after))
         self._number, self._began, self._before = number, now, after
 
-    def _step(self, at_s: int, seconds: float, before: _Totals, after: _Totals) -> Step:
-        return Step(
+    def _step(self, at_s: int, seconds: float, before: _Totals, after: _Totals) -> Interval:
+        return Interval(
             at_s,
             seconds,
             after.requests - before.requests,
             after.failed - before.failed,
             after.received_bytes - before.received_bytes,
             after.sent_bytes - before.sent_bytes,
-            _grown(before.answers, after.answers),
-            _grown(before.syncs, after.syncs),
+            _increase(before.answers, after.answers),
+            _increase(before.syncs, after.syncs),
         )
 
-    def _keep(self, step: Step) -> None:
+    def _keep(self, step: Interval) -> None:
         while self.steps and self.steps[-1].at_s >= step.at_s:  # the clock was set back
             self.steps.pop()
         self.steps.append(step)

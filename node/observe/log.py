@@ -16,7 +16,7 @@ import msgspec
 import structlog
 
 from node.limits import LOG_VALUE_CHARACTERS, MIB, RECENT_LOG_LINES
-from node.observe.recent import Lines
+from node.observe.recent import LogBuffer
 
 RECENT_LOG_BYTES = 2 * MIB  # size limit of the in-memory log
 
@@ -31,7 +31,7 @@ _SECRET_WORDS = (
     "password", "passwd", "secret", "authorization", "signature", "token", "credential", "cookie",
     "private_key",
 )  # fmt: skip
-_DEEP = 6
+_MAX_DEPTH = 6
 
 Event = MutableMapping[str, Any]
 
@@ -41,7 +41,7 @@ request_id: contextvars.ContextVar[str] = contextvars.ContextVar("request_id", d
 
 
 # This process's latest log lines, which are kept even if the stream fails.
-recent = Lines(RECENT_LOG_LINES, RECENT_LOG_BYTES)
+recent = LogBuffer(RECENT_LOG_LINES, RECENT_LOG_BYTES)
 
 
 class Log(Protocol):
@@ -87,7 +87,7 @@ def configure(level: str = "info", stream: TextIO | None = None, *, node: str = 
             _render,
         ],
         wrapper_class=structlog.make_filtering_bound_logger(LEVELS[level]),
-        logger_factory=lambda *names: _Lines(out, *names),
+        logger_factory=lambda *names: _Sink(out, *names),
         cache_logger_on_first_use=False,
     )
     _adopt_standard_logging(LEVELS[level])
@@ -96,7 +96,7 @@ def configure(level: str = "info", stream: TextIO | None = None, *, node: str = 
 def hide_secrets(_: Any, __: str, event: Event) -> Event:
     """Replaces the value of every key that names a secret."""
     for key in event:
-        event[key] = HIDDEN if _names_secret(key) else _hidden_below(event[key], _DEEP)
+        event[key] = HIDDEN if _names_secret(key) else _hidden_below(event[key], _MAX_DEPTH)
     return event
 
 
@@ -142,7 +142,7 @@ def _plain_keys(value: Any) -> Any:
     return value
 
 
-class _Lines:
+class _Sink:
     """The structlog sink, which writes each line to the stream and to `recent`."""
 
     def __init__(self, stream: TextIO, name: str = "holdfast") -> None:

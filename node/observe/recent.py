@@ -32,7 +32,7 @@ class TracedRequest(msgspec.Struct, array_like=True, frozen=True, gc=False):
         return self.status >= 400 or self.status == 0 or (self.status < 300 and bool(self.code))
 
 
-class Ring(Generic[T]):
+class RingBuffer(Generic[T]):
     """A ring buffer of the last `count` items, which are numbered from 1."""
 
     def __init__(self, count: int) -> None:
@@ -66,20 +66,20 @@ class Ring(Generic[T]):
         return tuple(found), at
 
 
-class Lines(Ring[bytes]):
+class LogBuffer(RingBuffer[bytes]):
     """A thread-safe ring buffer of log lines, limited to `size_bytes` in total."""
 
     def __init__(self, count: int, size_bytes: int) -> None:
         super().__init__(count)
-        self._room_bytes = size_bytes
+        self._free_bytes = size_bytes
         # reentrant: a finalizer may log while this thread adds a line.
         self._lock = threading.RLock()
 
     def add(self, item: bytes) -> None:
         with self._lock:
-            self._room_bytes -= len(item)
-            while self._kept and (self._room_bytes < 0 or len(self._kept) == self._kept.maxlen):
-                self._room_bytes += len(self._kept.popleft())
+            self._free_bytes -= len(item)
+            while self._kept and (self._free_bytes < 0 or len(self._kept) == self._kept.maxlen):
+                self._free_bytes += len(self._kept.popleft())
             super().add(item)
 
     def page(

@@ -21,7 +21,7 @@ from node.guard.memory import divide
 from node.guard.policy import S3_OPERATIONS
 from node.http.asgi import Receive, Scope, Send
 from node.objects.store import ObjectStore
-from node.observe.recent import Ring, TracedRequest
+from node.observe.recent import RingBuffer, TracedRequest
 from node.runtime.ports import Clock, Rng
 from node.s3.authorization.access import Access
 from node.s3.local_client import LocalS3Client
@@ -139,7 +139,7 @@ def create_app(
     guard: Guard,
     *,
     log: Any = None,
-    trace: Ring[TracedRequest] | None = None,
+    trace: RingBuffer[TracedRequest] | None = None,
     request_bytes: int | None = None,
 ) -> S3App:
     """Creates the application for a node's S3 port. Each finished request is added to `trace`.

@@ -38,7 +38,7 @@ from node.model.objects import ObjectReader
 from node.observe import audit
 from node.observe.log import get_logger
 from node.observe.log import request_id as request_ids
-from node.observe.recent import Ring, TracedRequest
+from node.observe.recent import RingBuffer, TracedRequest
 from node.s3 import errors
 from node.s3.access_log import line_of
 from node.s3.admission import Admission, Permit, Traffic, classify
@@ -76,7 +76,7 @@ class S3Pipeline:
         metrics: Metrics,
         memory_bytes: int,
         log: Any = None,
-        trace: Ring[TracedRequest] | None = None,
+        trace: RingBuffer[TracedRequest] | None = None,
     ) -> None:
         """`bounds_s` maps each operation's policy name to its timeout. `memory_bytes` is the memory for all
         requests, excluding stripe buffers. Each finished request is added to `trace`.
@@ -87,7 +87,7 @@ class S3Pipeline:
         self._bounds_s = bounds_s
         self._metrics = metrics
         self._log = log if log is not None else get_logger("s3")
-        self._trace = trace if trace is not None else Ring(limits.RECENT_REQUESTS)
+        self._trace = trace if trace is not None else RingBuffer(limits.RECENT_REQUESTS)
         self._admission = Admission(services.clock, metrics, memory_bytes)
         self._host_header = (b"x-amz-id-2", services.host_id.encode("ascii"))
 
@@ -402,12 +402,12 @@ class S3Pipeline:
             name, responder.status or 499, seconds, first - began if first else None
         )
         slow = seconds > SLOW_REQUEST_S and seconds > _usual_s(request, responder)
-        if audit.present.get() is not None:
+        if audit.current_record.get() is not None:
             if request.caller is not None:
-                audit.by(request.caller.principal.arn, request.caller.access_key)
-            audit.does(f"s3:{name}")
+                audit.set_caller(request.caller.principal.arn, request.caller.access_key)
+            audit.set_action(f"s3:{name}")
             code, sent = fault.code if fault else "", responder.sent_bytes
-            audit.ended(request.request_id, responder.status, error=code, sent_bytes=sent)
+            audit.set_result(request.request_id, responder.status, error=code, sent_bytes=sent)
         self._trace.add(
             TracedRequest(
                 self._services.clock.now(),

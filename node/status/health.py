@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.observe.health import SetShape, Snapshot
+from node.observe.health import SetLayout, Snapshot
 
 if TYPE_CHECKING:
     from node.status.ports import Node
@@ -29,7 +29,7 @@ def snapshot(node: Node) -> Snapshot:
         )
         awaited = (*faults, *node.bootstrap.waiting_for)
         not_ready = f"waiting for the cluster: {awaited[0]}" if awaited else "starting"
-        return Snapshot(me=me, nodes=names, alive=alive, sets=(), hindrance=not_ready)
+        return Snapshot(me=me, nodes=names, alive=alive, sets=(), not_ready_reason=not_ready)
     if me not in members:
         not_ready = "this node was removed from the cluster: stop it"
     cluster = engine.cluster
@@ -37,7 +37,7 @@ def snapshot(node: Node) -> Snapshot:
     for view in cluster.views:
         online = cluster.online(view) - cluster.rebuilding_slots(view)
         counts = {member.node: len(member.slots) for member in view.members}
-        shapes.append(SetShape(index=view.index, k=view.geometry.k, drives=counts))
+        shapes.append(SetLayout(index=view.index, k=view.geometry.k, drives=counts))
         for member in view.members:
             missing = sum(slot not in online for slot in member.slots)
             if missing and member.node in alive:
@@ -51,5 +51,5 @@ def snapshot(node: Node) -> Snapshot:
         lock_servers=engine.lock_servers(),
         lock_nodes=cluster.lock_servers,
         identity_ready=engine.identity.ready,
-        hindrance=not_ready,
+        not_ready_reason=not_ready,
     )

@@ -31,7 +31,7 @@ from node.observe.health import Health
 from node.observe.history import History
 from node.observe.log import Log
 from node.observe.metrics import Metrics
-from node.observe.recent import Ring, TracedRequest
+from node.observe.recent import RingBuffer, TracedRequest
 from node.quorum.sets import Cluster
 from node.repair.queue import RepairQueue
 from node.repair.rebuild import DriveRebuilder
@@ -97,7 +97,7 @@ class Node(Protocol):
     handshake: Handshake
     guard: Guard
     health: Health
-    trace: Ring[TracedRequest]
+    trace: RingBuffer[TracedRequest]
     history: History
     alerts: Alerts
 

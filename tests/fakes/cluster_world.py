@@ -43,7 +43,7 @@ from node.limits import (
 )
 from node.model.objects import NewObject
 from node.objects.store import ObjectStore
-from node.observe.condition import Step
+from node.observe.condition import Avoidance
 from node.peer_api.inbound import PeerContext
 from node.quorum.epoch_cache import EpochCache
 from node.quorum.sets import DRIVES_ONLINE, VIEW
@@ -84,7 +84,7 @@ class Notes:
         self.rotten: list[str] = []
         self.corrupt_reads = 0
         self.steps: dict[
-            str, Step
+            str, Avoidance
         ] = {}  # how well a peer or drive does; preferred if nothing is said
         self.webhooks = self.replication = self
 
@@ -97,10 +97,10 @@ class Notes:
     def corrupt_read(self) -> None:
         self.corrupt_reads += 1
 
-    def drive_step(self, drive: str) -> Step:
-        return self.steps.get(drive, Step.PREFERRED)
+    def drive_step(self, drive: str) -> Avoidance:
+        return self.steps.get(drive, Avoidance.PREFERRED)
 
-    def peers_from(self, step: Step) -> list[str]:
+    def peers_from(self, step: Avoidance) -> list[str]:
         return [name for name, reached in self.steps.items() if reached >= step]
 
     def __getattr__(self, name: str) -> Callable[..., None]:

@@ -25,7 +25,7 @@ from iam.ids import ResolvedPrincipals
 from iam.model import Ids, canonical_id
 from node.guard.guard import Guard
 from node.http.server import HttpServer
-from node.observe.recent import Ring, TracedRequest
+from node.observe.recent import RingBuffer, TracedRequest
 from node.runtime.system import SystemClock, SystemRng
 from node.s3.app import S3App, create_app
 from node.s3.errors import refusal
@@ -248,7 +248,7 @@ class World:
         self.health = FakeHealth()
         self.logged: list[dict[str, Any]] = []
         self.log = structlog.wrap_logger(None, processors=[self._keep])
-        self.trace: Ring[TracedRequest] = Ring(100)
+        self.trace: RingBuffer[TracedRequest] = RingBuffer(100)
         self.app: S3App = create_app(
             lambda: self.store,
             lambda: self.identity,

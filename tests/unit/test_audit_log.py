@@ -94,13 +94,13 @@ async def silent(_lines: bytes) -> None:
 
 
 def test_the_outbox_has_a_bound_and_gives_room_when_it_is_emptied(tmp_path: Path) -> None:
-    outbox = Outbox(tmp_path, most_bytes=3 * AUDIT_BATCH_BYTES)
+    outbox = Outbox(tmp_path, max_bytes=3 * AUDIT_BATCH_BYTES)
     piece = b"x" * (AUDIT_BATCH_BYTES - 1) + b"\n"
     for _ in range(3):
         outbox.append(piece)
     with pytest.raises(OSError, match="full"):
         outbox.append(b"1\n")
-    assert Outbox(tmp_path, most_bytes=1).waiting_bytes == 3 * AUDIT_BATCH_BYTES
+    assert Outbox(tmp_path, max_bytes=1).waiting_bytes == 3 * AUDIT_BATCH_BYTES
     assert outbox.take() == piece
     outbox.forget()
     outbox.append(b"1\n")
@@ -180,8 +180,8 @@ async def test_a_deed_whose_client_has_gone_has_its_line_and_a_full_log_refuses(
         async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
             self.answered += 1
             if scope["path"] == "/":
-                present.by("arn:aws:iam::1:user/alice", "ALICE")
-                present.does("iam:CreateUser", {"UserName": "bob", "Password": "hidden"})
+                present.set_caller("arn:aws:iam::1:user/alice", "ALICE")
+                present.set_action("iam:CreateUser", {"UserName": "bob", "Password": "hidden"})
                 raise ConnectionError
 
     async def ask(path: str) -> list[Any]:
@@ -224,8 +224,10 @@ async def test_a_deed_whose_client_has_gone_has_its_line_and_a_full_log_refuses(
 @example([("\ud800", 9000), ("\x7f", 9000), ("\U0001f600", 9000), ("\n", 9000)])
 def test_a_line_is_bounded_and_names_what_was_shortened(parts: list[tuple[str, int]]) -> None:
     path, agent, action, user = (text * count for text, count in parts)
-    deed = present.Deed("t", "n", "c", "GET", path, agent, action=action, on={"UserName": user})
-    line = present.line_of(deed).removesuffix(b"\n")
+    deed = present.AuditRecord(
+        "t", "n", "c", "GET", path, agent, action=action, on={"UserName": user}
+    )
+    line = present.encode_line(deed).removesuffix(b"\n")
     assert len(line) <= AUDIT_LINE_BYTES and line.decode("ascii").isprintable()
     record = json.loads(line)
     record["on.UserName"] = record["on"]["UserName"]

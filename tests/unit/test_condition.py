@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bench.prediction import evaluate
-from node.observe.condition import SETTLING, WINDOW_S, Group, Step
+from node.observe.condition import WARMUP_WINDOWS, WINDOW_S, Avoidance, ConditionGroup
 from node.observe.metrics import Metrics
 from tests.unit.test_metrics import HandClock
 
@@ -11,7 +11,7 @@ HOUR = int(3600 / WINDOW_S)
 DRIVES = ["a", "b", "c", "d"]
 
 
-def play(group: Group, windows: int, load: float = 1.0, **slower: float) -> None:
+def play(group: ConditionGroup, windows: int, load: float = 1.0, **slower: float) -> None:
     """Each drive takes 4 ms, times the load, times its own factor."""
     for _ in range(windows):
         for name in DRIVES:
@@ -19,29 +19,29 @@ def play(group: Group, windows: int, load: float = 1.0, **slower: float) -> None
         group.close_window()
 
 
-def settled() -> Group:
-    group = Group()
-    play(group, SETTLING + 1)
+def settled() -> ConditionGroup:
+    group = ConditionGroup()
+    play(group, WARMUP_WINDOWS + 1)
     return group
 
 
 def test_load_on_all_is_nobodys_fault() -> None:
     group = settled()
     play(group, 2 * HOUR, load=50)
-    assert {m.step for m in group.members.values()} == {Step.PREFERRED}
+    assert {m.step for m in group.members.values()} == {Avoidance.PREFERRED}
     assert min(m.score for m in group.members.values()) > 0.9 and group.notices() == []
 
 
 def test_a_slow_drive_is_avoided_step_by_step_and_preferred_again() -> None:
     group = settled()
     play(group, 6, c=6)
-    assert group.members["c"].step is Step.AVOIDED_FOR_READS
+    assert group.members["c"].step is Avoidance.AVOIDED_FOR_READS
     assert group.notices() == ["c is being avoided: 5 times as slow as usual"]
     play(group, 6, c=20)
-    assert group.members["c"].step is Step.AVOIDED_FOR_WRITES
-    assert {group.members[name].step for name in "abd"} == {Step.PREFERRED}
+    assert group.members["c"].step is Avoidance.AVOIDED_FOR_WRITES
+    assert {group.members[name].step for name in "abd"} == {Avoidance.PREFERRED}
     play(group, 8)
-    assert group.members["c"].step is Step.PREFERRED
+    assert group.members["c"].step is Avoidance.PREFERRED
 
 
 def test_a_hiccup_predicts_nothing_and_hours_of_slowness_do() -> None:
@@ -62,13 +62,13 @@ def test_errors_are_added_up_and_forgotten() -> None:
         group.failed("d")
     assert group.members["d"].failing and "7 errors lately" in group.notices()[0]
     play(group, 3 * HOUR)
-    assert not group.members["d"].failing and group.members["d"].step is Step.PREFERRED
+    assert not group.members["d"].failing and group.members["d"].step is Avoidance.PREFERRED
 
 
 def test_what_is_out_is_out_and_its_coming_and_going_counts() -> None:
-    group = Group()
+    group = ConditionGroup()
     group.set_out("a", True)  # at the start: no fault of its own
-    assert group.members["a"].errors == 0 and group.members["a"].step is Step.OUT
+    assert group.members["a"].errors == 0 and group.members["a"].step is Avoidance.OUT
     group.set_out("a", False)
     group.set_out("a", True)
     assert group.members["a"].errors == 1 and group.members["a"].score == 0
@@ -85,9 +85,9 @@ def test_a_node_exports_and_tells_the_condition_of_drives_and_peers() -> None:
     metrics = Metrics(clock=clock)
     for drive in ("/d1", "/d2", "/d3"):
         metrics.drives.drive_state(drive, 0)
-    for window in range(SETTLING + 12):
+    for window in range(WARMUP_WINDOWS + 12):
         for drive in ("/d1", "/d2", "/d3"):
-            slow = 30 if drive == "/d2" and window > SETTLING + 2 else 1
+            slow = 30 if drive == "/d2" and window > WARMUP_WINDOWS + 2 else 1
             metrics.drives.drive_sync(drive, 0.002 * slow)
         clock.at += WINDOW_S
     metrics.guard.peer_state("node2:9002", True, 0.0, 1)
@@ -96,4 +96,4 @@ def test_a_node_exports_and_tells_the_condition_of_drives_and_peers() -> None:
     assert 'holdfast_condition_step{kind="peer",name="node2:9002"} 0.0' in page
     assert any(said.startswith("/d2 is being avoided") for said in metrics.notices())
     metrics.guard.peer_state("node2:9002", False, 9.0, 1)
-    assert metrics.condition.peers_from(Step.OUT) == ["node2:9002"]
+    assert metrics.condition.peers_from(Avoidance.OUT) == ["node2:9002"]

@@ -23,7 +23,7 @@ from node.guard.memory import divide
 from node.http.asgi import Message, Receive, Scope, Send
 from node.limits import MIB, MIN_MEMORY_BYTES, WORKER_BYTES
 from node.observe.metrics import Metrics
-from node.observe.shares import Giver, Taker
+from node.observe.worker_metrics import MetricsMerger, MetricsReporter
 
 LONG_S = 20.0
 
@@ -93,7 +93,7 @@ def test_workers_are_forked_and_end_with_their_nursery() -> None:
 # ---- what a node says for all ------------------------------------------------------------------------
 def test_counts_of_workers_add_up_and_outlive_them() -> None:
     page, one, two = Metrics(), Metrics(), Metrics()
-    givers = [(Giver(each), Taker(page)) for each in (one, two)]
+    givers = [(MetricsReporter(each), MetricsMerger(page)) for each in (one, two)]
     for each, n in ((one, 3), (two, 5)):
         for _ in range(n):
             each.requests.request("PutObject", 200, 0.02)

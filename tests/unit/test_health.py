@@ -9,16 +9,16 @@ from typing import Any
 import pytest
 
 from node.observe import health
-from node.observe.health import Health, SetShape, Snapshot, set_health
+from node.observe.health import Health, SetLayout, Snapshot, set_health
 from node.s3 import ports
 from node.status.health import snapshot
 
 NODES = ("n1:9002", "n2:9002", "n3:9002", "n4:9002")
-EIGHT = SetShape(index=0, k=8, drives=dict.fromkeys(NODES, 4))
-TWELVE = SetShape(index=0, k=12, drives=dict.fromkeys(NODES, 4))
+EIGHT = SetLayout(index=0, k=8, drives=dict.fromkeys(NODES, 4))
+TWELVE = SetLayout(index=0, k=12, drives=dict.fromkeys(NODES, 4))
 
 
-def snap(dark: int = 0, shape: SetShape = EIGHT, **changes: object) -> Snapshot:
+def snap(dark: int = 0, shape: SetLayout = EIGHT, **changes: object) -> Snapshot:
     values: dict[str, object] = {
         "me": NODES[0],
         "nodes": NODES,
@@ -40,7 +40,7 @@ def snap(dark: int = 0, shape: SetShape = EIGHT, **changes: object) -> Snapshot:
         (TWELVE, 2, False, False, False),
     ],
 )
-def test_four_nodes(shape: SetShape, dark: int, reads: bool, writes: bool, spare_me: bool) -> None:
+def test_four_nodes(shape: SetLayout, dark: int, reads: bool, writes: bool, spare_me: bool) -> None:
     seen = snap(dark, shape)
     assert health.ready(seen)[0] is reads
     assert health.cluster_read(seen)[0] is reads
@@ -68,7 +68,7 @@ def test_drives_that_do_not_work_count_like_absent_ones() -> None:
 
 
 def test_one_bad_set_spoils_the_answer_and_is_named() -> None:
-    other = SetShape(index=1, k=8, drives=dict.fromkeys(NODES, 4))
+    other = SetLayout(index=1, k=8, drives=dict.fromkeys(NODES, 4))
     offline = {(node, 1): 2 for node in NODES} | {(NODES[0], 1): 3}
     seen = snap(0, sets=(EIGHT, other), offline=offline)
     fine, details = health.cluster(seen, False)
@@ -80,7 +80,7 @@ def test_one_bad_set_spoils_the_answer_and_is_named() -> None:
 def test_a_lost_lock_quorum_stops_writes_where_drives_alone_would_do() -> None:
     # Two nodes with many drives, three that hold none: the set is whole, the lock servers are not.
     nodes = ("a:1", "b:1", "c:1", "d:1", "e:1")
-    shape = SetShape(index=0, k=2, drives={"a:1": 2, "b:1": 2})
+    shape = SetLayout(index=0, k=2, drives={"a:1": 2, "b:1": 2})
     seen = Snapshot(me="a:1", nodes=nodes, alive=frozenset(nodes[:2]), sets=(shape,))
     assert set_health(seen)[0].write_tolerance == 1
     fine, details = health.ready_write(seen)
@@ -113,13 +113,13 @@ def test_a_node_may_not_go_while_the_lock_server_of_another_recovers() -> None:
 
 
 def test_a_node_that_is_unready_itself_may_still_find_the_cluster_healthy() -> None:
-    seen = snap(0, hindrance="stopping")
+    seen = snap(0, not_ready_reason="stopping")
     assert health.cluster(seen, False)[0] and health.cluster_read(seen)[0]
     assert not health.ready(seen)[0]
 
 
 def test_single_node() -> None:
-    shape = SetShape(index=0, k=2, drives={"n": 4})
+    shape = SetLayout(index=0, k=2, drives={"n": 4})
     for offline, reads, writes in (
         (0, True, True),
         (1, True, True),
@@ -139,7 +139,7 @@ def test_single_node() -> None:
 
 def test_losing_more_never_makes_healthier() -> None:
     for k, dark in itertools.product(range(8, 17), range(4)):
-        shape = SetShape(index=0, k=k, drives=dict.fromkeys(NODES, 4))
+        shape = SetLayout(index=0, k=k, drives=dict.fromkeys(NODES, 4))
         now, later = snap(dark, shape), snap(min(dark + 1, 3), shape)
         for judge in (health.ready, health.ready_write, health.cluster_read):
             assert judge(now)[0] >= judge(later)[0]

@@ -19,7 +19,7 @@ from node.errors import (
 from node.limits import LATE_DRIVE_S, MIB, QUIET_AFTER_S
 from node.model.listings import CompletedPart
 from node.model.objects import NewObject
-from node.observe.condition import Step
+from node.observe.condition import Avoidance
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.quorum.messages import ShardWriteHeader
@@ -682,7 +682,7 @@ def test_a_peer_that_does_badly_is_not_read_from_while_others_suffice() -> None:
         slow = world.names[1]
         for disk in world.disks[slow]:
             disk.delay_s = 1.0
-        world.nodes[world.names[0]].metrics.steps[slow] = Step.AVOIDED_FOR_READS
+        world.nodes[world.names[0]].metrics.steps[slow] = Avoidance.AVOIDED_FOR_READS
         began = world.clock.monotonic()
         assert await world.get("k", at=1) == content(LARGE)
         assert world.clock.monotonic() - began < 0.1
@@ -697,7 +697,7 @@ def test_a_drive_that_does_badly_is_not_read_from_while_others_suffice() -> None
         await world.repair()
         sick = world.names[1]
         world.disks[sick][2].delay_s = 0.2
-        world.nodes[sick].metrics.steps[f"/{sick}/disk3"] = Step.AVOIDED_FOR_READS
+        world.nodes[sick].metrics.steps[f"/{sick}/disk3"] = Avoidance.AVOIDED_FOR_READS
         world.nodes[sick].engine.gauge()  # as it does twice a second
         await asyncio.sleep(2.0)
         for number in (1, 2):

@@ -11,7 +11,7 @@ import structlog
 
 from node.limits import RECENT_BUCKET_CHARACTERS
 from node.observe import log
-from node.observe.recent import Lines, Ring, TracedRequest
+from node.observe.recent import LogBuffer, RingBuffer, TracedRequest
 from tests.fakes.s3_world import World
 
 
@@ -20,7 +20,7 @@ def everything(_: object) -> bool:
 
 
 def test_the_newest_first_and_then_what_came_since() -> None:
-    ring: Ring[int] = Ring(5)
+    ring: RingBuffer[int] = RingBuffer(5)
     for number in range(1, 8):
         ring.add(number)
     assert ring.page(None, everything, 2) == ((6, 7), 7)
@@ -30,7 +30,7 @@ def test_the_newest_first_and_then_what_came_since() -> None:
 
 
 def test_pages_lose_nothing_that_is_still_there() -> None:
-    ring: Ring[int] = Ring(5)
+    ring: RingBuffer[int] = RingBuffer(5)
     for number in range(1, 8):
         ring.add(number)
     found, at = ring.page(-100, everything, 3)  # as after a restart
@@ -43,7 +43,7 @@ def test_pages_lose_nothing_that_is_still_there() -> None:
 
 
 def test_lines_are_bounded_by_count_and_by_bytes() -> None:
-    lines = Lines(3, 10)
+    lines = LogBuffer(3, 10)
     for text in (b"1", b"2", b"3", b"4"):
         lines.add(text)
     assert lines.page(None, everything, 9) == ((b"2", b"3", b"4"), 4)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from node.observe.condition import Group
+from node.observe.condition import ConditionGroup
 from node.runtime import smart
 
 SMARTCTL = """#!/bin/sh
@@ -64,7 +64,7 @@ def test_the_disk_under_a_partition_is_asked(tmp_path: Path) -> None:
 
 
 def test_a_drive_that_expects_to_fail_is_told_and_a_mistake_is_taken_back() -> None:
-    group = Group()
+    group = ConditionGroup()
     group.set_out("d", False)
     group.set_warned("d", True)
     assert group.notices() == ["d is likely to fail soon: its SMART status says so"]

@@ -17,7 +17,7 @@ from node.buckets.registry import BucketRegistry
 from node.cluster.lock_server import LockServer
 from node.cluster.topology import Topology
 from node.limits import LOCK_ATTEMPT_S, LOCK_LATE_S, LOCK_LEASE_S, LOCK_REFRESH_S
-from node.observe.condition import Step
+from node.observe.condition import Avoidance
 from node.protocol.epoch import Attempts
 from node.quorum.coordinator import Coordinator
 from node.quorum.group_commit import GroupCommitter
@@ -71,14 +71,14 @@ def build_lock_service(node: Host, topology: Topology, locks: LockServer) -> Loc
 def build_cluster(node: Host, topology: Topology, locks: LockServer) -> Cluster:
     def avoided_drives() -> int:
         step, drives = node.metrics.condition.drive_step, node.gate.local_drives()
-        return sum(1 << d.index for d in drives if step(d.path) >= Step.AVOIDED_FOR_READS)
+        return sum(1 << d.index for d in drives if step(d.path) >= Avoidance.AVOIDED_FOR_READS)
 
     local = LocalState(
         online_drives=node.gate.online,
         rebuilding_drives=node.gate.rebuilding,
         avoided_drives=avoided_drives,
-        avoided_for_reads=partial(node.metrics.condition.peers_from, Step.AVOIDED_FOR_READS),
-        avoided_for_writes=partial(node.metrics.condition.peers_from, Step.AVOIDED_FOR_WRITES),
+        avoided_for_reads=partial(node.metrics.condition.peers_from, Avoidance.AVOIDED_FOR_READS),
+        avoided_for_writes=partial(node.metrics.condition.peers_from, Avoidance.AVOIDED_FOR_WRITES),
         worker_revisions=node.worker_revisions,
     )
     member = LocalMember(node.gate, locks, node.epochs)

@@ -7,7 +7,7 @@ import enum
 import msgspec
 
 from node.observe.recent import TracedRequest
-from node.observe.shares import Share
+from node.observe.worker_metrics import MetricsReport
 
 
 class Subject(enum.IntEnum):
@@ -71,7 +71,7 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
     revision: int  # of the cluster's format
     view: int
     placement: int  # the oldest that a request of it still goes by
-    share: Share
+    share: MetricsReport
     lines: tuple[bytes, ...]
     requests: tuple[TracedRequest, ...]
 

@@ -35,7 +35,7 @@ from node.errors import HoldfastError
 from node.identity.replica import VERSION_NAME
 from node.limits import BUCKET_NOTIFY_TIMEOUT_S, LOCK_ATTEMPT_S, LOCK_TABLE_ENTRIES, WORKER_SILENT_S
 from node.observe.log import get_logger, recent
-from node.observe.shares import Taker
+from node.observe.worker_metrics import MetricsMerger
 from node.quorum import messages
 from node.quorum.sets import SetMember
 from node.rpc.wire.holdfast import peer_pb2 as pb
@@ -179,7 +179,7 @@ class Supervisor:
         self._number += 1
         assert self._number < MAX_CALLERS, "numbers are never used again"
         slot.begin(self._number, is_early=not self._format)
-        metric_receiver = Taker(self._node.metrics)
+        metric_receiver = MetricsMerger(self._node.metrics)
         try:
             handlers = self._handlers(slot, metric_receiver)
             slot.process = await self._environment.spawn(self._start_message(slot), handlers)
@@ -326,7 +326,7 @@ class Supervisor:
 
     # ---- what workers say ----------------------------------------------------------------------------
     def _handlers(
-        self, slot: WorkerSlot, metric_receiver: Taker
+        self, slot: WorkerSlot, metric_receiver: MetricsMerger
     ) -> dict[int, Callable[[bytes], Response]]:
         return {
             Subject.LOCK: self._on_lock,
@@ -373,7 +373,7 @@ class Supervisor:
         await self.notify_bucket_change(notice, self._clock.monotonic() + _NOTIFY_TIMEOUT_S)
         return b""
 
-    def _on_report(self, slot: WorkerSlot, metric_receiver: Taker, payload: bytes) -> bytes:
+    def _on_report(self, slot: WorkerSlot, metric_receiver: MetricsMerger, payload: bytes) -> bytes:
         report = letters.decode_report(payload)
         slot.last_seen_at, slot.report = self._clock.monotonic(), report
         slot.is_early &= not report.serving

@@ -5,13 +5,13 @@ from __future__ import annotations
 from prometheus_client import CollectorRegistry
 
 from node.observe.cascade import Event
-from node.observe.condition import Group
+from node.observe.condition import ConditionGroup
 from node.observe.families import (
     CALL_BOUNDS_S,
     Counters,
     Gauges,
+    HistogramCell,
     Histograms,
-    Spread,
 )
 from node.observe.metrics.failures import CascadeMetrics
 from node.observe.metrics.integrity import IntegrityMetrics
@@ -28,14 +28,14 @@ class DriveMetrics:
         r: CollectorRegistry,
         clock: Clock | None,
         cascades: CascadeMetrics,
-        condition: Group,
+        condition: ConditionGroup,
         integrity: IntegrityMetrics,
     ) -> None:
         self._clock = clock
         self._cascades = cascades
         self._condition = condition
         self._integrity = integrity
-        self._cells: dict[tuple[str, str], Spread] = {}
+        self._cells: dict[tuple[str, str], HistogramCell] = {}
         self.checks = Histograms(
             r,
             "rustfs_disk_state_check_duration_seconds",

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from prometheus_client import CollectorRegistry
 
 from node.observe.cascade import PATTERNS, Correlator, Event
-from node.observe.condition import Group, Member, Step
+from node.observe.condition import Avoidance, ConditionGroup, MemberCondition
 from node.observe.families import (
     Computed,
     Counters,
@@ -50,7 +50,7 @@ class ConditionMetrics:
     """Tracks and exports the condition of this node's drives and peers."""
 
     def __init__(self, r: CollectorRegistry) -> None:
-        self.drives, self.peers = Group(), Group()
+        self.drives, self.peers = ConditionGroup(), ConditionGroup()
         self._export(r, "score", "Health from 0 (worst) to 1 (normal).", lambda m: m.score)
         steps = "0 preferred, 1 avoided for reads, 2 avoided for writes, 3 out of service."
         self._export(r, "step", steps, lambda m: m.step)
@@ -58,17 +58,17 @@ class ConditionMetrics:
             r, "failing", "1 if latencies or errors predict a failure.", lambda m: m.failing
         )
 
-    def peers_from(self, step: Step) -> list[str]:
+    def peers_from(self, step: Avoidance) -> list[str]:
         """Returns the peers whose condition is `step` or worse."""
         return [name for name, peer in self.peers.members.items() if peer.step >= step]
 
-    def drive_step(self, drive: str) -> Step:
+    def drive_step(self, drive: str) -> Avoidance:
         """Returns the condition of the local drive with the path `drive`."""
         member = self.drives.members.get(drive)
-        return Step.PREFERRED if member is None else member.step
+        return Avoidance.PREFERRED if member is None else member.step
 
     def _export(
-        self, r: CollectorRegistry, name: str, text: str, read: Callable[[Member], float]
+        self, r: CollectorRegistry, name: str, text: str, read: Callable[[MemberCondition], float]
     ) -> None:
         def values() -> Iterable[tuple[tuple[str, ...], float]]:
             for kind, group in (("drive", self.drives), ("peer", self.peers)):

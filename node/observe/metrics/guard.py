@@ -5,14 +5,14 @@ from __future__ import annotations
 from prometheus_client import CollectorRegistry
 
 from node.observe.cascade import Event
-from node.observe.condition import Group
+from node.observe.condition import ConditionGroup
 from node.observe.families import (
     CALL_BOUNDS_S,
     Counters,
     Gauges,
+    HistogramCell,
     Histograms,
-    Number,
-    Spread,
+    ValueCell,
 )
 from node.observe.metrics.failures import CascadeMetrics
 from node.runtime.ports import Clock
@@ -26,12 +26,16 @@ class GuardMetrics:
     """Implements `node.guard.observer.Observer`."""
 
     def __init__(
-        self, r: CollectorRegistry, clock: Clock | None, cascades: CascadeMetrics, peers: Group
+        self,
+        r: CollectorRegistry,
+        clock: Clock | None,
+        cascades: CascadeMetrics,
+        peers: ConditionGroup,
     ) -> None:
         self._clock = clock
         self._cascades = cascades
         self._peers = peers
-        self._cells: dict[tuple[str, str, str], tuple[Number, Spread | None]] = {}
+        self._cells: dict[tuple[str, str, str], tuple[ValueCell, HistogramCell | None]] = {}
         self._last_breaker_state: dict[tuple[str, str], int] = {}
         self._outcomes = Counters(
             r,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.condition import Group
+from node.observe.condition import ConditionGroup
 from node.observe.families import (
     Counters,
     Gauges,
@@ -14,7 +14,7 @@ from node.observe.families import (
 class IntegrityMetrics:
     """Records what the object reader and the scrubber report."""
 
-    def __init__(self, r: CollectorRegistry, condition: Group) -> None:
+    def __init__(self, r: CollectorRegistry, condition: ConditionGroup) -> None:
         self._condition = condition
         self._replaced = Counters(
             r, "holdfast_replaced_shards", "Shards that a read replaced with others.", ["reason"]

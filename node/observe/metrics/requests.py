@@ -9,9 +9,9 @@ from node.observe.families import (
     REQUEST_BOUNDS_S,
     Counters,
     Gauges,
+    HistogramCell,
     Histograms,
-    Number,
-    Spread,
+    ValueCell,
 )
 from node.observe.metrics.failures import CascadeMetrics
 
@@ -28,7 +28,7 @@ class RequestMetrics:
     def __init__(self, r: CollectorRegistry, cascades: CascadeMetrics) -> None:
         self._registry = r
         self._cascades = cascades
-        self._cells: dict[tuple[str, int], tuple[Number, Spread, Spread]] = {}
+        self._cells: dict[tuple[str, int], tuple[ValueCell, HistogramCell, HistogramCell]] = {}
         self.completed = Counters(
             r, "holdfast_requests", "Completed S3 requests.", ["operation", "status"]
         )

@@ -10,7 +10,7 @@ import msgspec
 from node.observe.families import Counters, Gauges, Histograms
 from node.observe.metrics import Metrics
 
-_WATCHED = frozenset(
+_MAIN_PROCESS_ONLY = frozenset(
     {
         "rustfs_disk_state_check_duration_seconds",
         "rustfs_disk_state_check_timeouts",
@@ -27,27 +27,27 @@ _SUMMED = ("holdfast_requests_in_flight", "holdfast_admission_requests")
 Cell = tuple[str, tuple[str, ...]]  # family and label values
 
 
-class Share(msgspec.Struct, array_like=True, frozen=True):
+class MetricsReport(msgspec.Struct, array_like=True, frozen=True):
     """A worker's counter and histogram increases since its last report, and the current values of its gauges."""
 
     numbers: tuple[tuple[Cell, float], ...] = ()
-    spreads: tuple[tuple[Cell, list[int], float], ...] = ()
+    histograms: tuple[tuple[Cell, list[int], float], ...] = ()
     levels: tuple[tuple[Cell, float], ...] = ()
 
 
-class Giver:
+class MetricsReporter:
     """Runs in a worker and computes its reports."""
 
     def __init__(self, metrics: Metrics) -> None:
-        families = [each for each in metrics.families() if each.name not in _WATCHED]
+        families = [each for each in metrics.families() if each.name not in _MAIN_PROCESS_ONLY]
         self._counters = [each for each in families if isinstance(each, Counters)]
         self._histograms = [each for each in families if isinstance(each, Histograms)]
         self._gauges = [g for g in families if isinstance(g, Gauges) and g.name in _SUMMED]
         self._numbers: dict[Cell, float] = {}
-        self._spreads: dict[Cell, tuple[list[int], float]] = {}
+        self._reported_histograms: dict[Cell, tuple[list[int], float]] = {}
 
-    def take(self) -> Share:
-        numbers, spreads = [], []
+    def take(self) -> MetricsReport:
+        numbers, histograms = [], []
         for counter in self._counters:
             for values, number in counter.cells():
                 cell = (counter.name, values)
@@ -56,18 +56,20 @@ class Giver:
                     numbers.append((cell, number.value - before))
                     self._numbers[cell] = number.value
         for histogram in self._histograms:
-            for values, spread in histogram.cells():
+            for values, buckets in histogram.cells():
                 cell = (histogram.name, values)
-                counts, total = self._spreads.get(cell, ([0] * len(spread.counts), 0.0))
-                if spread.counts != counts:
-                    more = [now - then for now, then in zip(spread.counts, counts, strict=True)]
-                    spreads.append((cell, more, spread.sum - total))
-                    self._spreads[cell] = (list(spread.counts), spread.sum)
+                counts, total = self._reported_histograms.get(
+                    cell, ([0] * len(buckets.counts), 0.0)
+                )
+                if buckets.counts != counts:
+                    more = [now - then for now, then in zip(buckets.counts, counts, strict=True)]
+                    histograms.append((cell, more, buckets.sum - total))
+                    self._reported_histograms[cell] = (list(buckets.counts), buckets.sum)
         levels = [((g.name, values), n.value) for g in self._gauges for values, n in g.cells()]
-        return Share(tuple(numbers), tuple(spreads), tuple(levels))
+        return MetricsReport(tuple(numbers), tuple(histograms), tuple(levels))
 
 
-class Taker:
+class MetricsMerger:
     """Runs in the main process and adds one worker's reports. Call `forget` when the worker has exited."""
 
     def __init__(self, metrics: Metrics) -> None:
@@ -77,16 +79,16 @@ class Taker:
         self._histograms = {f.name: f for f in families if isinstance(f, Histograms)}
         self._levels: dict[Cell, float] = {}
 
-    def add(self, share: Share) -> None:
+    def add(self, share: MetricsReport) -> None:
         for (name, values), more in share.numbers:
             self._plain[name].cell(*values).value += more
             if name == self._metrics.requests.completed.name:
                 operation, status = values
                 self._metrics.requests.completed_by_worker(operation, status, int(more))
-        for (name, values), counts, total in share.spreads:
-            spread = self._histograms[name].cell(*values)
-            spread.counts = [a + b for a, b in zip(spread.counts, counts, strict=True)]
-            spread.sum += total
+        for (name, values), counts, total in share.histograms:
+            buckets = self._histograms[name].cell(*values)
+            buckets.counts = [a + b for a, b in zip(buckets.counts, counts, strict=True)]
+            buckets.sum += total
         for cell, level in share.levels:
             self._level(cell, level)
 
