@@ -43,14 +43,7 @@ from node.drives.boot import (
     listed_drives,
     replacements,
 )
-from node.drives.format import (
-    ID_BYTES,
-    Format,
-    FormatError,
-    State,
-    new_format,
-    new_pool,
-)
+from node.drives.format import ID_BYTES, Format, FormatError, State, new_format, new_pool
 from node.errors import ClientError, Unavailable
 from node.limits import BOOTSTRAP_REPORT_S, BOOTSTRAP_TIMEOUT_S
 from node.observe.log import Log
@@ -331,10 +324,7 @@ class Bootstrap:
             )
         await self.change(
             replace_fields(
-                cluster,
-                revision=cluster.revision + 1,
-                placement=revision + 1,
-                former_weights=None,
+                cluster, revision=cluster.revision + 1, placement=revision + 1, former_weights=None
             )
         )
 

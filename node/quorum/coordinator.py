@@ -24,13 +24,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Protocol
 
 from locks.round import Round, RoundState
-from node.errors import (
-    LockContended,
-    NoSuchBucket,
-    OutcomeUnknown,
-    QuorumLost,
-    Unavailable,
-)
+from node.errors import LockContended, NoSuchBucket, OutcomeUnknown, QuorumLost, Unavailable
 from node.limits import (
     ATTEMPT_LIFE_S,
     COMMIT_ATTEMPTS,
@@ -50,11 +44,7 @@ from node.quorum.key_locks import KeyLocks, LockedKey, lock_class, resource_of, 
 from node.quorum.lookup import Lookup, LookupResult
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 
-COMMIT_RESEND_DELAYS_S = (
-    0.1,
-    0.2,
-    0.4,
-)  # before resending a commit whose response was lost
+COMMIT_RESEND_DELAYS_S = (0.1, 0.2, 0.4)  # before resending a commit whose response was lost
 COMMIT_RESEND_WINDOW_S = 5.0  # lost votes are requested again for this long
 
 # System keys whose epoch numbers are not used as versions: uploads, parts and noncurrent versions.

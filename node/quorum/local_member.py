@@ -118,11 +118,7 @@ class LocalMember:
         return task
 
     def run_ops(
-        self,
-        items: Sequence[tuple[bytes, bytes]],
-        made: Callable[[Replies], T],
-        *,
-        deadline: float,
+        self, items: Sequence[tuple[bytes, bytes]], made: Callable[[Replies], T], *, deadline: float
     ) -> asyncio.Future[T]:
         alike = len({op[1:2] for _, op in items}) == 1  # compares the type tags
         name = operation_of(items[0][1]) if alike else None

@@ -237,10 +237,7 @@ class BodyWriter:
         if stored.staged:
             drop = drive_ops.StageDrop(stored.part.data_id)
             self._cluster.notify_slots(
-                view,
-                stored.staged,
-                drop,
-                deadline=self._clock.monotonic() + BUFFER_WAIT_S,
+                view, stored.staged, drop, deadline=self._clock.monotonic() + BUFFER_WAIT_S
             )
 
 

@@ -51,11 +51,7 @@ class ShardReceiver:
     """Receives one upload: call `open`, `send` repeatedly, then `finish` or `abort`. Calls must not overlap."""
 
     def __init__(
-        self,
-        header: messages.ShardWriteHeader,
-        gate: DriveGate,
-        arena: Arena,
-        clock: Clock,
+        self, header: messages.ShardWriteHeader, gate: DriveGate, arena: Arena, clock: Clock
     ) -> None:
         self._gate = gate
         self._arena = arena
