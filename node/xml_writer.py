@@ -6,14 +6,17 @@ Element names, attribute names and row templates are not escaped, so they must n
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
-from typing import LiteralString, TypeAlias
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import repeat
+from typing import LiteralString, TypeAlias, cast
 
 import msgspec
 
 DECLARATION = '<?xml version="1.0" encoding="UTF-8"?>\n'
 _SPECIAL = re.compile("[&<>\"'\x00-\x1f\x7f\ufffe\uffff]")
 _NAMED = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "'": "&#39;"}
+# UTF-8 bytes that are not part of any special character. 0xEF starts U+FFFE and U+FFFF.
+_PLAIN_BYTES = bytes(byte for byte in range(0x20, 0x100) if byte not in b"&<>\"'\x7f\xef")
 _ILLEGAL = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 
 
@@ -67,21 +70,30 @@ def element(name: str, *content: Content, attributes: Mapping[str, str] | None =
 
 def fields(**values: Content) -> Xml:
     """Returns one element for each argument that is not None, in argument order."""
-    parts = [f"<{k}>{_serialize(v)}</{k}>" for k, v in values.items() if v is not None]
-    return Xml("".join(parts))
+    markup = ""
+    for name, value in values.items():
+        if value is not None:
+            markup += f"<{name}>{_serialize(value)}</{name}>"
+    return Xml(markup)
 
 
 def rows(template: LiteralString, *columns: Sequence[str] | Sequence[Xml]) -> list[Xml]:
     """Fills each %s of `template` from one column, once per row. For listings, where `fields` is too slow."""
-    return [Xml(template % row) for row in zip(*map(_column, columns), strict=True)]
+    count = len(columns[0])
+    if not count:
+        return []
+    first, *literals = template.split("%s")
+    parts: list[Iterable[str]] = [repeat(first, count)]
+    for values, literal in zip(columns, literals, strict=True):
+        parts += _column(values), repeat(literal, count)
+    return [*map(Xml, map("".join, zip(*parts, strict=True)))]
 
 
-def _column(values: Sequence[str] | Sequence[Xml]) -> Sequence[object]:
-    try:
-        text = "".join(values)  # type: ignore[arg-type]
-    except TypeError:
-        return [value.markup if isinstance(value, Xml) else escape(value) for value in values]
+def _column(values: Sequence[str] | Sequence[Xml]) -> Sequence[str]:
+    if isinstance(values[0], Xml):
+        return [value.markup for value in cast("Sequence[Xml]", values)]
+    texts = cast("Sequence[str]", values)
     # One scan of the whole column is much cheaper than one for each value.
-    if text.isprintable() and not any(special in text for special in _NAMED):
-        return values
-    return [_serialize(value) for value in values]
+    if "".join(texts).encode("utf-8", "replace").translate(None, _PLAIN_BYTES):
+        return [*map(escape, texts)]
+    return texts

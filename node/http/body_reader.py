@@ -62,7 +62,7 @@ class DirectBodyReader(asyncio.BufferedProtocol):
     def full(self) -> bool:
         return self._filled == len(self._view)
 
-    # ---- called by the transport ----
+    # ---- called by the transport -----------------------------------------------------------------
     def get_buffer(self, sizehint: int) -> memoryview:
         return self._view[self._filled :]
 

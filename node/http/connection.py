@@ -151,7 +151,7 @@ class HttpConnection(asyncio.Protocol):
         else:
             self.transport.close()
 
-    # ---- timeouts ----
+    # ---- timeouts --------------------------------------------------------------------------------
     def _end_after(self, seconds: float) -> None:
         """Sets the connection's timeout, replacing any earlier one."""
         self._ends_at = self.loop.time() + seconds
@@ -168,7 +168,7 @@ class HttpConnection(asyncio.Protocol):
         elif self._ends_at < math.inf:
             self._timer = self.loop.call_at(self._ends_at, self._on_timer)
 
-    # ---- input ----
+    # ---- input -----------------------------------------------------------------------------------
     def data_received(self, data: bytes) -> None:
         if self._lingering:
             return
@@ -317,7 +317,7 @@ class HttpConnection(asyncio.Protocol):
         assert self._latest is not None, "headers precede the body"
         self._latest.end_body()
 
-    # ---- running requests ----
+    # ---- running requests ------------------------------------------------------------------------
     def _start(self, exchange: Exchange, scope: Scope) -> None:
         task = self.loop.create_task(exchange.run(self._app, scope))
         self._tasks.add(task)
@@ -356,7 +356,7 @@ class HttpConnection(asyncio.Protocol):
         self.flow.resume_reading()
         self._end_after(LINGER_S)
 
-    # ---- output ----
+    # ---- output ----------------------------------------------------------------------------------
     def pause_writing(self) -> None:
         self.flow.pause_writing()
 

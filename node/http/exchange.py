@@ -121,7 +121,7 @@ class Exchange:
         await self.send({"type": "http.response.start", "status": 500, "headers": headers})
         await self.send({"type": "http.response.body", "body": _FAILED})
 
-    # ---- called by the connection ----
+    # ---- called by the connection ----------------------------------------------------------------
     def take(self, data: bytes) -> None:
         """Buffers the next body bytes, or discards them if the response is already complete."""
         if self.left_to_come is not None:
@@ -159,7 +159,7 @@ class Exchange:
         self._changed.clear()
         await self._changed.wait()
 
-    # ---- request body ----
+    # ---- request body ----------------------------------------------------------------------------
     def _send_continue(self) -> None:
         if self._waits and not self._transport.is_closing():
             self._transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
@@ -278,7 +278,7 @@ class Exchange:
             return True
         return not self.more_body and not self._end_given
 
-    # ---- response ----
+    # ---- response --------------------------------------------------------------------------------
     async def send(self, message: Message) -> None:
         if self._flow.write_paused and not self.disconnected:
             await self._flow.drain()

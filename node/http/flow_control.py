@@ -29,7 +29,7 @@ class FlowControl:
             self._is_reading = True
             self._transport.resume_reading()
 
-    # ---- called by the transport ----
+    # ---- called by the transport -----------------------------------------------------------------
     def pause_writing(self) -> None:
         self.write_paused = True
         self._writable.clear()

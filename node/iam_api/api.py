@@ -130,7 +130,7 @@ class QueryApi:
         else:
             self._log.info("request rejected", action=name, code=fault.code, request_id=request_id)
 
-    # ---- request handling ----
+    # ---- request handling ------------------------------------------------------------------------
     async def _form(self, scope: Connection, receive: Receive) -> tuple[dict[str, Any], bytes]:
         """Returns the parameters from the body and the query string, and the raw body for its digest."""
         receive = with_receive_timeout(receive)

@@ -131,7 +131,7 @@ def _condition_key(name: str, value: Any) -> str:
     return key
 
 
-# ---- readers by parameter name ----
+# ---- readers by parameter name -------------------------------------------------------------------
 
 _NAME = r"[\w+=,.@-]+"
 _document = _text(1, 131072)

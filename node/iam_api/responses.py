@@ -66,7 +66,7 @@ def policy_text(text: str) -> str:
     return quote(text, safe="")
 
 
-# ---- identities ----
+# ---- identities ----------------------------------------------------------------------------------
 
 
 def tags(found: Tags) -> list[Element]:
@@ -150,7 +150,7 @@ def policy(directory: Directory, found: Policy) -> Element:
     }
 
 
-# ---- pagination ----
+# ---- pagination ----------------------------------------------------------------------------------
 
 
 def page(

@@ -115,7 +115,7 @@ async def remove(call: Call) -> None:
     await allowed.change(lambda directory: ops.remove_access_key(directory, key.id))
 
 
-# ---- queries ----
+# ---- queries -------------------------------------------------------------------------------------
 def _key_of(directory: Directory, identifier: str) -> tuple[User, AccessKey]:
     found = directory.key_index.get(identifier)
     if found is None or found[0].name == identifier:

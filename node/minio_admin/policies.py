@@ -88,7 +88,7 @@ async def remove(call: Call) -> None:
     await allowed.change(lambda directory: ops.remove_policy(directory, name))
 
 
-# ---- attachments ----
+# ---- attachments ---------------------------------------------------------------------------------
 async def replace(call: Call) -> None:
     """Replaces all policies attached to a user or group."""
     kind = "Group" if call.get("isGroup") == "true" else "User"

@@ -11,7 +11,7 @@ import msgspec
 
 from iam.errors import AuthError
 from iam.model import AccessKey, Directory
-from node.admin_api.ports import AuthorizedDirectory as Judged
+from node.admin_api import ports
 from node.admin_api.ports import Authorizer, BucketAdmin, ClusterView
 from node.errors import CodedError
 from node.http.asgi import Scope
@@ -50,24 +50,24 @@ class Services:
 class AuthorizedDirectory:
     """The identities, available once one action has been authorized. Further actions are checked with `need`."""
 
-    def __init__(self, judged: Judged) -> None:
-        self._judged = judged
-        self.directory: Directory = judged.directory
-        self.now_s = judged.now_s
-        self.root_key = judged.root_key
+    def __init__(self, allowed: ports.AuthorizedDirectory) -> None:
+        self._allowed = allowed
+        self.directory: Directory = allowed.directory
+        self.now_s = allowed.now_s
+        self.root_key = allowed.root_key
 
     def need(self, action: str, **given: str) -> None:
-        if not self._judged.may(action, **given):
+        if not self._allowed.may(action, **given):
             raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
 
     def may(self, action: str, **given: str) -> bool:
-        return self._judged.may(action, **given)
+        return self._allowed.may(action, **given)
 
     def new_key(self, access_key: str, secret: str) -> AccessKey:
-        return self._judged.new_key(access_key, secret)
+        return self._allowed.new_key(access_key, secret)
 
     async def change(self, modify: Callable[[Directory], Directory]) -> Directory:
-        return await self._judged.change(modify)
+        return await self._allowed.change(modify)
 
 
 @dataclass(slots=True, kw_only=True)

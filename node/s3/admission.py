@@ -124,7 +124,7 @@ class Permit:
         self.moved_bytes += size(result)
         return result
 
-    # ---- borrowed memory ----
+    # ---- borrowed memory -------------------------------------------------------------------------
     def borrow(self, nbytes: int, recall: Callable[[], None]) -> bool:
         if not self.queue.try_lend(nbytes):
             return False
@@ -259,7 +259,7 @@ class ClassQueue:
         finally:
             timer.cancel()
 
-    # ---- wait estimates ----
+    # ---- wait estimates --------------------------------------------------------------------------
     def _estimated_wait_s(self, position: int) -> float:
         """Estimates the wait at a queue position. Without enough data, returns the shortest possible wait."""
         now = self._clock.monotonic()

@@ -311,7 +311,7 @@ class LocalS3Client:
         request.query = {"versionId": version} if version else {}
         await self._do(request, objects.delete)
 
-    # ---- helpers ----
+    # ---- helpers ---------------------------------------------------------------------------------
     async def _do(self, request: Request, handler: RequestHandler[T]) -> T:
         """Authorizes and runs the handler, and records the outcome in the bucket's access log."""
         assert request.operation is not None

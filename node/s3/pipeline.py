@@ -165,7 +165,7 @@ class S3Pipeline:
         finally:
             self._account(request, responder, name, fault, began)
 
-    # ---- request ----
+    # ---- request ---------------------------------------------------------------------------------
     async def _admitted(
         self, request: Request, operation: Operation, responder: Responder, began: float
     ) -> None:
@@ -276,7 +276,7 @@ class S3Pipeline:
         await body.finish()
         return bytes(data)
 
-    # ---- response ----
+    # ---- response --------------------------------------------------------------------------------
     async def _reply(self, responder: Responder, reply: Reply) -> None:
         reading = reply.reading
         if reading is None:

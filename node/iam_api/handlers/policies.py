@@ -172,7 +172,7 @@ async def versions(call: Call) -> Element:
     return {"Versions": [_element(policy, each, with_document=False) for each in found], **rest}
 
 
-# ---- attachments ----
+# ---- attachments ---------------------------------------------------------------------------------
 
 
 async def attach(call: Call) -> None:

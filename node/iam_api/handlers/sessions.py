@@ -116,7 +116,7 @@ async def assume_role_with_web_identity(call: Call) -> Element:
     }
 
 
-# ---- helpers ----
+# ---- helpers -------------------------------------------------------------------------------------
 
 
 def _role(call: Call) -> tuple[str, Role | None]:

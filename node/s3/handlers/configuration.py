@@ -267,7 +267,7 @@ async def put_lifecycle(request: Request) -> Reply:
     return reply
 
 
-# ---- transfer acceleration: only Suspended is accepted ----
+# ---- transfer acceleration: only Suspended is accepted -------------------------------------------
 def _check_suspended(document: Element) -> None:
     status = grammar.text(document, "Status", "Suspended")
     if status != "Suspended":
@@ -282,7 +282,7 @@ ACCELERATE = Configuration(
 )
 
 
-# ---- Requester Pays ----
+# ---- Requester Pays ------------------------------------------------------------------------------
 def _check_payer(document: Element) -> None:
     if grammar.text(document, "Payer") not in (requester_pays.REQUESTER, requester_pays.OWNER):
         raise malformed()

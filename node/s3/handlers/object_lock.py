@@ -43,7 +43,7 @@ _MODE, _UNTIL, _HOLD = (
 )
 
 
-# ---- bucket configuration ----
+# ---- bucket configuration ------------------------------------------------------------------------
 async def get_configuration(request: Request) -> Reply:
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if OBJECT_LOCK not in info.settings:

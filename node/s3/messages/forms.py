@@ -99,7 +99,7 @@ class Form:
             raise _malformed() from None
         return True
 
-    # ---- parser callbacks ----
+    # ---- parser callbacks ------------------------------------------------------------------------
     def _part_begins(self) -> None:
         self._parts += 1
         if self._parts > _MAX_PARTS:
