@@ -48,7 +48,7 @@ IDLE_CLOSE_BATCH = 64  # idle connections closed at a time at the connection lim
 _ASGI = {"version": "3.0", "spec_version": "2.3"}
 
 
-class Register(Protocol):
+class ConnectionRegistry(Protocol):
     """The server's open connections and tasks (uvicorn's `server_state`), which it closes at shutdown."""
 
     connections: set[Any]
@@ -61,7 +61,7 @@ class HttpConnection(asyncio.Protocol):
     transport: asyncio.Transport
     flow: FlowControl
 
-    def __init__(self, app: Any, refusal: Refusal, state: Register) -> None:
+    def __init__(self, app: Any, refusal: Refusal, state: ConnectionRegistry) -> None:
         self.loop = asyncio.get_running_loop()
         self._app = app
         self._refuses: Callable[[Scope], bool] | None = getattr(app, "refuses", None)
@@ -82,7 +82,7 @@ class HttpConnection(asyncio.Protocol):
         self._headers: Headers = []
         self._plain_head = b""  # an upgrade request's head, until it is parsed again
         self._latest: Exchange | None = None
-        self._unanswered: deque[tuple[Exchange, Scope]] = deque()
+        self._pending: deque[tuple[Exchange, Scope]] = deque()
 
     # ---- connection ------------------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
@@ -130,7 +130,7 @@ class HttpConnection(asyncio.Protocol):
     @property
     def is_idle(self) -> bool:
         """Whether no request is being received or served."""
-        busy = self._in_header or self._unanswered or self._lingering
+        busy = self._in_header or self._pending or self._lingering
         return not busy and not self.transport.is_closing()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -138,16 +138,16 @@ class HttpConnection(asyncio.Protocol):
         self._ends_at = math.inf
         if self._timer is not None:
             self._timer.cancel()
-        for exchange, _ in self._unanswered:
+        for exchange, _ in self._pending:
             exchange.disconnect()
-        self._unanswered.clear()
+        self._pending.clear()
         self.flow.resume_writing()
         self._latest = self._parser = None  # breaks the reference cycles
 
     def shutdown(self) -> None:
         """Closes the connection once the requests in progress have finished."""
-        if self._unanswered:
-            self._unanswered[-1][0].keep_alive = False
+        if self._pending:
+            self._pending[-1][0].keep_alive = False
         else:
             self.transport.close()
 
@@ -176,7 +176,7 @@ class HttpConnection(asyncio.Protocol):
         began_before = self._in_header
         # After the body of a request in progress, the offset of the next header in `data` is unknown.
         all_header = began_before or (
-            not self._unanswered and (latest is None or not latest.more_body)
+            not self._pending and (latest is None or not latest.more_body)
         )
         unparsed = data
         while unparsed:
@@ -196,7 +196,7 @@ class HttpConnection(asyncio.Protocol):
         self._header_bytes += len(data) if all_header else 0
         if self._header_bytes > limits.MAX_HEADER_BYTES:
             self._refuse(too_large())
-        elif not began_before and self._latest is not None and not self._unanswered:
+        elif not began_before and self._latest is not None and not self._pending:
             self._end_after(limits.HEADER_TIMEOUT_S)
 
     def _decline_upgrade(self, rest: bytes) -> bytes:
@@ -214,9 +214,9 @@ class HttpConnection(asyncio.Protocol):
 
     def eof_received(self) -> bool:
         """Handles a half close. Returns True to keep the sending side open for a pending response."""
-        if not self._unanswered:
+        if not self._pending:
             return False
-        latest, _ = self._unanswered[-1]
+        latest, _ = self._pending[-1]
         latest.keep_alive = False
         if latest.more_body:
             latest.break_body()
@@ -241,8 +241,8 @@ class HttpConnection(asyncio.Protocol):
 
     def _refuse(self, error: HoldfastError) -> None:
         """Sends an error for unparsable input. If a request is in progress, marks its body as broken instead."""
-        if self._unanswered:
-            self._unanswered[-1][0].break_body()
+        if self._pending:
+            self._pending[-1][0].break_body()
             self.flow.pause_reading()
             return
         status, headers, body = self._refusal(error)
@@ -301,8 +301,8 @@ class HttpConnection(asyncio.Protocol):
             "headers": self._headers,
             "extensions": extensions,
         }
-        self._unanswered.append((exchange, scope))
-        if len(self._unanswered) > 1:
+        self._pending.append((exchange, scope))
+        if len(self._pending) > 1:
             self.flow.pause_reading()
         elif (body.length or 0) <= limits.MIB or not self._reject_early(exchange, scope):
             self._start(exchange, scope)
@@ -336,18 +336,18 @@ class HttpConnection(asyncio.Protocol):
         raise AssertionError("an early rejection must not suspend")
 
     def next_request(self) -> None:
-        self._unanswered.popleft()
+        self._pending.popleft()
         if self.transport.is_closing():
             return
         self.flow.resume_reading()
-        if self._unanswered:
-            self._start(*self._unanswered[0])
+        if self._pending:
+            self._start(*self._pending[0])
         else:
             self._end_after(limits.HEADER_TIMEOUT_S if self._in_header else KEEPALIVE_IDLE_S)
 
     def linger(self) -> None:
         self._lingering = True
-        self._unanswered.clear()
+        self._pending.clear()
         self.transport.set_protocol(self)  # a DirectBodyReader may be installed
         if self.transport.is_closing():
             return

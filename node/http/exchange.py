@@ -59,12 +59,12 @@ class Exchange:
         "_transport",
         "_until_closed",
         "_waits",
-        "answered",
         "broken",
         "disconnected",
         "keep_alive",
         "left_to_come",
         "more_body",
+        "responded",
     )  # fmt: skip
 
     def __init__(
@@ -89,7 +89,7 @@ class Exchange:
         self._body_reader: DirectBodyReader | None = None
         # the response
         self._started = False
-        self.answered = False
+        self.responded = False
         self._head = b""
         self._owed = 0  # body bytes still to send, by Content-Length
         self._chunked = False
@@ -100,18 +100,18 @@ class Exchange:
         try:
             await app(scope, self.receive, self.send)
         except asyncio.CancelledError:  # the shutdown grace period has expired
-            if not self.answered:
+            if not self.responded:
                 self.abort()
         except Exception as error:  # an application error must not escape the connection
             await self._fail(error)
         else:
-            if not self.answered and not self.disconnected:
+            if not self.responded and not self.disconnected:
                 await self._fail(None)
 
     async def _fail(self, error: Exception | None) -> None:
         log = get_logger("holdfast.http")
         log.error("HTTP application failed to respond", exc_info=error)
-        if self.answered:
+        if self.responded:
             return
         if self._started:
             self.abort()
@@ -126,7 +126,7 @@ class Exchange:
         """Buffers the next body bytes, or discards them if the response is already complete."""
         if self.left_to_come is not None:
             self.left_to_come -= len(data)
-        if self.answered:
+        if self.responded:
             return
         self._chunks.append(data)
         self._buffered += len(data)
@@ -170,7 +170,7 @@ class Exchange:
         self._send_continue()
         if not self._has_message() and not await self._wait_for_message():
             return {"type": STALLED}
-        if self.disconnected or self.answered:
+        if self.disconnected or self.responded:
             return {"type": "http.disconnect"}
         if self._chunks:
             data = self._chunks.popleft()
@@ -250,7 +250,7 @@ class Exchange:
         return got
 
     def _is_over(self) -> bool:
-        return self.disconnected or self.answered or self.broken
+        return self.disconnected or self.responded or self.broken
 
     async def _wait_for_message(self) -> bool:
         """Waits for the next ASGI message. Returns False if the client stalls while sending the body."""
@@ -287,7 +287,7 @@ class Exchange:
         kind = message["type"]
         if kind == "http.response.start" and not self._started:
             self._start(message["status"], message.get("headers", ()))
-        elif kind == "http.response.body" and self._started and not self.answered:
+        elif kind == "http.response.body" and self._started and not self.responded:
             body = message.get("body", b"")
             more = message.get("more_body", False)
             self._write(body, more)
@@ -364,7 +364,7 @@ class Exchange:
     def _finish(self) -> None:
         if self._owed:
             raise RuntimeError("the response is shorter than its Content-Length")
-        self.answered = True
+        self.responded = True
         self._wake()
         self._chunks.clear()
         if self.keep_alive:

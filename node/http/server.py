@@ -11,7 +11,7 @@ from uvicorn import Config, Server
 
 from node.errors import CannotListen
 from node.http.asgi import Refusal
-from node.http.connection import HttpConnection, Register
+from node.http.connection import ConnectionRegistry, HttpConnection
 
 _CANCEL_TIMEOUT_S = 0.5
 _BACKLOG = 1024
@@ -73,7 +73,7 @@ class HttpServer:
         self._listener = listener
         self._sockets: list[socket.socket] = []  # duplicates of one socket
 
-        def connect(*, server_state: Register, **_: Any) -> HttpConnection:
+        def connect(*, server_state: ConnectionRegistry, **_: Any) -> HttpConnection:
             return HttpConnection(app, refusal, server_state)
 
         config = Config(

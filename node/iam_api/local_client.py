@@ -127,9 +127,9 @@ class LocalIamClient:
             "RoleSessionName": session,
             **({} if found is None else {"DurationSeconds": found.max_session_s}),
         }
-        answer = await ACTIONS["AssumeRoleWithWebIdentity"].handler(replace(call, given=given))
-        assert answer is not None
-        made = answer["Credentials"]
+        result = await ACTIONS["AssumeRoleWithWebIdentity"].handler(replace(call, given=given))
+        assert result is not None
+        made = result["Credentials"]
         credential = await self._identity().sessions.credential(
             made["AccessKeyId"], made["SessionToken"], deadline=deadline
         )

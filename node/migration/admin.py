@@ -89,7 +89,7 @@ class Migrations:
         token = ""
         while True:
             query = (("continuation-token", token),) if token else ()
-            answer = await source.bucket.ask("GET", "", query, max_bytes=16 * MIB)
+            answer = await source.bucket.request("GET", "", query, max_bytes=16 * MIB)
             if answer.status != 200:
                 raise CodedError("SourceRefuses", f"{target} {refusal(answer)}")
             root = document(answer.body)
@@ -213,7 +213,7 @@ class Migrations:
     async def pause(self, bucket: str, paused: bool, *, deadline: float) -> models.Migration:
         return await self._change(bucket, lambda job: _with(job, paused=paused), deadline)
 
-    async def ask(
+    async def request(
         self,
         scope: Scope,
         caller: Caller,

@@ -119,12 +119,12 @@ async def is_versioned(source: Source) -> bool:
 
 async def is_minio(source: Source) -> bool:
     """A proxy replaces the Server header, but passes on the headers in which MinIO explains a failed HEAD."""
-    answer = await source.bucket.ask("HEAD", "holdfast-probe", (("versionId", "invalid"),))
+    answer = await source.bucket.request("HEAD", "holdfast-probe", (("versionId", "invalid"),))
     return answer.headers.get("server") == "MinIO" or "x-minio-error-code" in answer.headers
 
 
 async def _get_setting(source: Source, setting: Setting) -> HttpResponse:
-    return await source.bucket.ask("GET", "", ((setting.query, ""),), max_bytes=_RESPONSE_BYTES)
+    return await source.bucket.request("GET", "", ((setting.query, ""),), max_bytes=_RESPONSE_BYTES)
 
 
 def _body(answer: HttpResponse) -> bytes:

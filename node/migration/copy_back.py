@@ -168,7 +168,7 @@ class CopyBack:
         described = await source.describe(there)
         if aspects := self._aspects(described, record, protection):
             version = (("versionId", there.version),) if there.version else ()
-            await RemoteMetadata(source.copy_back, there.key, version).tell(
+            await RemoteMetadata(source.copy_back, there.key, version).update(
                 record, unexpired(protection, self._clock.now()), aspects, str
             )
             described = await source.describe(there)

@@ -104,7 +104,7 @@ class Source:
     async def _request(
         self, one: SourceVersion, method: str, query: Pairs, headers: Mapping[str, str]
     ) -> HttpResponse:
-        return await self.bucket.ask(
+        return await self.bucket.request(
             method,
             one.key,
             (*query, *_version(one)),

@@ -17,7 +17,7 @@ async def source_has(source: Source, key: str, version: str) -> bool:
     because the 404 of a HEAD does not distinguish a missing version from a missing bucket or a proxy error.
     """
     query = (("versionId", version),) if version else ()
-    answer = await source.bucket.ask("GET", key, query, {"range": "bytes=0-0"})
+    answer = await source.bucket.request("GET", key, query, {"range": "bytes=0-0"})
     if answer.status in (200, 206, 405, 416):  # 405: a delete marker; 416: an empty object
         return True
     error = refusal(answer)

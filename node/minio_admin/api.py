@@ -153,12 +153,12 @@ class MinioAdminApi:
             services=self._services,
             deadline=until,
         )
-        answer = await route.handler(call)
+        result = await route.handler(call)
         if scope["method"] != "GET":
             self._log.info("admin change", action=path, user=found.caller.name)
-        if answer is None:
+        if result is None:
             return route.status, b""
-        data = answer if isinstance(answer, bytes) else msgspec.json.encode(answer)
+        data = result if isinstance(result, bytes) else msgspec.json.encode(result)
         return route.status, await self._sealer.seal(
             secret, data
         ) if route.encrypted_response else data

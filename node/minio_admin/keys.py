@@ -127,9 +127,9 @@ async def _authorized_key(call: Call, action: str) -> tuple[AuthorizedDirectory,
     """Authorizes `action` on the key's user and returns the key. A denial does not reveal who owns it."""
     identifier, given = call["accessKey"], {"UserName": ""}
 
-    def of_its_user(there: Directory) -> str:
-        if identifier in there.key_index:
-            given["UserName"] = there.key_index[identifier][0].name
+    def of_its_user(current: Directory) -> str:
+        if identifier in current.key_index:
+            given["UserName"] = current.key_index[identifier][0].name
         return action
 
     allowed = await call.identities(of_its_user, given)

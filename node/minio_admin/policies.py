@@ -64,20 +64,22 @@ async def get_policy(call: Call) -> Any:
 async def put(call: Call) -> None:
     name, text = names.from_minio(call["name"]), to_stored(call.body)
 
-    def action(there: Directory) -> str:
-        return "iam:CreatePolicyVersion" if name in there.policy_index else "iam:CreatePolicy"
+    def action(current: Directory) -> str:
+        return "iam:CreatePolicyVersion" if name in current.policy_index else "iam:CreatePolicy"
 
     allowed = await call.identities(action, PolicyName=name)
     authorized = action(allowed.directory)
 
-    def store(there: Directory) -> Directory:
-        if action(there) != authorized:  # created or deleted concurrently
+    def store(current: Directory) -> Directory:
+        if action(current) != authorized:  # created or deleted concurrently
             raise PolicyExists(name)
-        if name not in there.policy_index:
-            return ops.add_policy(there, Policy(name=name, document=text, created_s=allowed.now_s))
-        old = ops.stored_policy(there, name)
+        if name not in current.policy_index:
+            return ops.add_policy(
+                current, Policy(name=name, document=text, created_s=allowed.now_s)
+            )
+        old = ops.stored_policy(current, name)
         new = msgspec.structs.replace(old, document=text, changed_s=allowed.now_s)
-        return ops.with_policy(there, new)
+        return ops.with_policy(current, new)
 
     await allowed.change(store)
 

@@ -36,7 +36,7 @@ class Restarter(Protocol):
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Services:
     get_store: Callable[[], BucketAdmin]  # raises Unavailable until the node is ready
-    judge: Authorizer
+    authorizer: Authorizer
     view: ClusterView
     restarts: Restarter
     clock: Clock
@@ -104,14 +104,16 @@ class Call:
         **named: str,
     ) -> AuthorizedDirectory:
         """Authorizes `action` and returns the identities. Raises AuthError. A callable `action` may update `given`."""
-        judge, given = self.services.judge, named if given is None else given
+        authorizer, given = self.services.authorizer, named if given is None else given
         return AuthorizedDirectory(
-            await judge.identities(self.scope, self.caller, action, given, deadline=self.deadline)
+            await authorizer.identities(
+                self.scope, self.caller, action, given, deadline=self.deadline
+            )
         )
 
     def check(self, action: str) -> None:
         """Raises AuthError unless the caller may perform a cluster-wide action."""
-        if not self.services.judge.may(self.scope, self.caller, action):
+        if not self.services.authorizer.may(self.scope, self.caller, action):
             raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
 
 

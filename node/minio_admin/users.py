@@ -65,7 +65,7 @@ async def put(call: Call) -> None:
     name, wanted = call["accessKey"], call.read(_NewUser)
     enabled = _enabled(wanted.status)
     allowed = await call.identities(
-        lambda there: "iam:SetUserEnabled" if name in there.user_index else "iam:CreateUser",
+        lambda current: "iam:SetUserEnabled" if name in current.user_index else "iam:CreateUser",
         UserName=name,
     )
     before = allowed.directory.user_index.get(name)
@@ -142,7 +142,7 @@ async def change_members(call: Call) -> None:
         await _remove_members(call, name, members)
         return
     allowed = await call.identities(
-        lambda there: "iam:AddUserToGroup" if name in there.group_index else "iam:CreateGroup",
+        lambda current: "iam:AddUserToGroup" if name in current.group_index else "iam:CreateGroup",
         GroupName=name,
     )
     if members:

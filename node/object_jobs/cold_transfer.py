@@ -41,7 +41,7 @@ class ColdReads:
         target, _, bucket = location.target.partition("/")
         there = self._endpoints.bucket(target, bucket, row="read_source")
         headers = {**_PLAIN, "range": f"bytes={start}-{end - 1}"}
-        answer = await there.ask("GET", location.name, (), headers, max_bytes=_RESPONSE_BYTES)
+        answer = await there.request("GET", location.name, (), headers, max_bytes=_RESPONSE_BYTES)
         if answer.status in (200, 206):
             return answer.body
         if answer.status == 416:

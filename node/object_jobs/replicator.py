@@ -201,7 +201,7 @@ class Replicator:
             aspects -= {Subresource.ACL}  # MinIO has no ACLs, and denies the request
         named = (("versionId", remote_id),) if remote_id else ()
         protection = await self._protection(event, record)
-        await RemoteMetadata(there, event.key, named).tell(
+        await RemoteMetadata(there, event.key, named).update(
             record, protection, aspects, self._canned
         )
 

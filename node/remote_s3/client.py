@@ -79,29 +79,29 @@ class AmbiguousRefusal(TargetFailed):
     """A failure that may affect one request or the whole target. RemoteBucket.check determines which."""
 
 
-def refusal(answer: HttpResponse, query: Pairs = ()) -> TargetFailed | CodedError:
+def refusal(response: HttpResponse, query: Pairs = ()) -> TargetFailed | CodedError:
     """Returns the error of a failed response: TargetFailed if other requests may fail too, else CodedError."""
-    match = _CODE.search(answer.body)
+    match = _CODE.search(response.body)
     code = match[1].decode() if match else ""
-    text = f"answered {answer.status} {code}".rstrip() + _explanation(answer, code)
+    text = f"answered {response.status} {code}".rstrip() + _explanation(response, code)
     if code in ("AccessDenied", "NotImplemented") and query and query[0][0] in _ASPECTS:
         return CodedError(code, text)  # the key may still be allowed to write objects
     if code in _AMBIGUOUS_ERRORS:
         return AmbiguousRefusal(text)
     if (
         code in _TARGET_ERRORS
-        or not 400 <= answer.status < 500
-        or answer.status in (401, 407, 408, 429)
+        or not 400 <= response.status < 500
+        or response.status in (401, 407, 408, 429)
     ):
         return TargetFailed(text)
     return CodedError(code or "InvalidRequest", text)
 
 
-def _explanation(answer: HttpResponse, code: str) -> str:
-    region = answer.headers.get("x-amz-bucket-region", "")
+def _explanation(response: HttpResponse, code: str) -> str:
+    region = response.headers.get("x-amz-bucket-region", "")
     if code in _WRONG_REGION and _REGION.fullmatch(region):
         return f" (the bucket is in the region {region}: the target needs ?region={region})"
-    message = _MESSAGE.search(answer.body)
+    message = _MESSAGE.search(response.body)
     return f" ({html.unescape(message[1].decode(errors='replace'))})" if message else ""
 
 
@@ -181,10 +181,10 @@ class RemoteBucket:
         """
         if (await self._server()).startswith("Holdfast"):
             return True
-        answer = await self._probe("GET", (*_NO_KEYS, (_PROBE_PARAMETER, "")))
-        if _REFUSAL in answer.body:
+        response = await self._probe("GET", (*_NO_KEYS, (_PROBE_PARAMETER, "")))
+        if _REFUSAL in response.body:
             return True
-        _raise_if_target_error(answer)
+        _raise_if_target_error(response)
         return False
 
     async def is_minio(self) -> bool:
@@ -217,18 +217,18 @@ class RemoteBucket:
         max_bytes: int = MAX_RESPONSE_BYTES,
     ) -> HttpResponse:
         """Sends a request and raises unless it succeeds. An x-amz-content-sha256 header is signed as the digest."""
-        answer = await self.ask(method, key, query, headers, body, size, max_bytes)
+        response = await self.request(method, key, query, headers, body, size, max_bytes)
         # Completing an upload, or a copy, may fail after a status of 200. The body of a GET is data.
-        failed_late = method != "GET" and _ERROR_DOCUMENT.match(answer.body)
-        if 200 <= answer.status < 300 and not failed_late:
-            return answer
-        error = refusal(answer, query)
+        failed_late = method != "GET" and _ERROR_DOCUMENT.match(response.body)
+        if 200 <= response.status < 300 and not failed_late:
+            return response
+        error = refusal(response, query)
         if self._policy is None:
             raise error
         text = f"{self._policy.name} {error}"
         raise CodedError(error.code, text) if isinstance(error, CodedError) else TargetFailed(text)
 
-    async def ask(
+    async def request(
         self,
         method: str,
         key: str,
@@ -246,10 +246,10 @@ class RemoteBucket:
             given["content-length"] = str(size)
 
         async def attempt(_deadline: float = 0.0) -> HttpResponse:
-            answer = await self._request(method, path, query, given, body, max_bytes)
-            if self._policy is not None and answer.status in _TRANSIENT_STATUSES:
-                raise refusal(answer)
-            return answer
+            response = await self._request(method, path, query, given, body, max_bytes)
+            if self._policy is not None and response.status in _TRANSIENT_STATUSES:
+                raise refusal(response)
+            return response
 
         if self._policy is None:
             return await attempt()
@@ -295,7 +295,7 @@ class RemoteBucket:
         upload = None if isinstance(body, bytes) else _Upload(body)
         sent = body if upload is None else upload.chunks()
         try:
-            answer = await self._send(method, url, given | signature, sent, max_bytes=max_bytes)
+            response = await self._send(method, url, given | signature, sent, max_bytes=max_bytes)
         except Unavailable as error:
             if upload is None or not upload.began:
                 raise TargetFailed(str(error)) from None
@@ -307,9 +307,9 @@ class RemoteBucket:
                 "closed the connection during an upload: check that the bucket exists and that the access key "
                 "may write this object"
             ) from None
-        if token and answer.status >= 300:  # error documents quote the request, and are logged
-            return replace(answer, body=answer.body.replace(token.encode(), b"********"))
-        return answer
+        if token and response.status >= 300:  # error documents quote the request, and are logged
+            return replace(response, body=response.body.replace(token.encode(), b"********"))
+        return response
 
 
 def _raise_if_target_error(probed: HttpResponse) -> None:

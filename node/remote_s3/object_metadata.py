@@ -56,12 +56,12 @@ def digests(etag: str, checksums: Mapping[str, str]) -> dict[str, str]:
 class RemoteMetadata:
     """Updates the subresources of one remote object version. `version` is the query that selects it."""
 
-    def __init__(self, there: RemoteBucket, key: str, version: Pairs) -> None:
-        self._bucket = there
+    def __init__(self, bucket: RemoteBucket, key: str, version: Pairs) -> None:
+        self._bucket = bucket
         self._key = key
         self._version = version
 
-    async def tell(
+    async def update(
         self, record: Record, protection: Protection, aspects: Collection[str], canned: Canned
     ) -> None:
         """Writes the given subresources. Idempotent. Raises CodedError if the target rejects one."""

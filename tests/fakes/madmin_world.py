@@ -49,7 +49,7 @@ class Madmin(Console):
         self.restarts = Restarted()
         identity = self.identities.identity(1)
         guard = Guard(self.clock, SeededRng())
-        judge = LocalIamClient(
+        authorizer = LocalIamClient(
             lambda: identity,
             TokenVerifier(fetch, guard, self.clock),
             self.clock,
@@ -57,7 +57,7 @@ class Madmin(Console):
         )
         services = Services(
             get_store=lambda: self.store,
-            judge=judge,
+            authorizer=authorizer,
             view=self.view,
             restarts=self.restarts,
             clock=self.clock,

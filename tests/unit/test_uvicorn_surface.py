@@ -20,7 +20,7 @@ from uvicorn import Config, Server
 from uvicorn.server import ServerState
 
 from node.http import server
-from node.http.connection import HttpConnection, Register
+from node.http.connection import ConnectionRegistry, HttpConnection
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -49,7 +49,7 @@ def used(where: Any, *paths: str) -> set[str]:
     [
         (Server, used(server, "self._server")),
         (Config, used(server, "config", "self._server.config")),
-        (ServerState, set(Register.__annotations__)),
+        (ServerState, set(ConnectionRegistry.__annotations__)),
     ],
 )
 def test_uvicorn_has_what_the_server_uses(owner: type, names: set[str]) -> None:

@@ -79,7 +79,7 @@ def build_minio_admin(node: ApiHost) -> App:
     proxies = node.settings.trusted_proxies
     services = Services(
         get_store=lambda: node.ready_engine().migration.store,
-        judge=LocalIamClient(
+        authorizer=LocalIamClient(
             lambda: node.ready_engine().identity, node.issuers, node.clock, proxies
         ),
         view=view,

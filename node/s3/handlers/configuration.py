@@ -343,10 +343,10 @@ async def put_logging(request: Request) -> Reply:
     if target is not None:
         source = await request.store.head_bucket(request.bucket, deadline=request.deadline)
         try:
-            there = await request.store.head_bucket(target.bucket, deadline=request.deadline)
+            destination = await request.store.head_bucket(target.bucket, deadline=request.deadline)
         except NoSuchBucket:
-            there = None
-        if there is None or there.owner != source.owner:
+            destination = None
+        if destination is None or destination.owner != source.owner:
             raise CodedError(
                 "InvalidTargetBucketForLogging",
                 "The target bucket for logging does not exist or has another owner.",

@@ -79,11 +79,15 @@ async def put(request: Request) -> Reply:
 async def _check_destination(request: Request, inventory: Inventory) -> None:
     source = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     try:
-        there = await request.store.head_bucket(inventory.bucket, deadline=request.deadline)
+        destination = await request.store.head_bucket(inventory.bucket, deadline=request.deadline)
     except NoSuchBucket:
-        there = None
+        destination = None
     account = request.services.identity.account_of(source.owner)
-    if there is None or there.owner != source.owner or inventory.account not in ("", account):
+    if (
+        destination is None
+        or destination.owner != source.owner
+        or inventory.account not in ("", account)
+    ):
         raise CodedError(
             "InvalidS3DestinationBucket",
             "The destination bucket does not exist or has another owner.",

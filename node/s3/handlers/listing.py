@@ -70,25 +70,25 @@ def list_query(request: Request, limit_name: str = "max-keys") -> ListQuery:
     )
 
 
-async def _page(request: Request, asked: ListQuery, after: str) -> Listing:
-    if asked.limit == 0:
+async def _page(request: Request, params: ListQuery, after: str) -> Listing:
+    if params.limit == 0:
         await request.store.head_bucket(request.bucket, deadline=request.deadline)
         return Listing(objects=(), common_prefixes=(), next_after=None)
     return await request.store.list_objects(
         request.bucket,
-        prefix=asked.prefix,
-        delimiter=asked.delimiter,
+        prefix=params.prefix,
+        delimiter=params.delimiter,
         after=after,
-        limit=asked.limit,
+        limit=params.limit,
         deadline=request.deadline,
     )
 
 
-def _contents(objects: tuple[ListedObject, ...], asked: ListQuery, owner: bool) -> list[Xml]:
+def _contents(objects: tuple[ListedObject, ...], params: ListQuery, owner: bool) -> list[Xml]:
     return rows(
         "<Contents><Key>%s</Key><LastModified>%s</LastModified><ETag>&quot;%s&quot;</ETag>%s"
         "<Size>%s</Size>%s<StorageClass>%s</StorageClass></Contents>",
-        [*map(asked.encode, [one.key for one in objects])],
+        [*map(params.encode, [one.key for one in objects])],
         [codec.iso_date(one.mtime_ns) for one in objects],
         [one.etag for one in objects],
         [checksum_kinds(one.checksums) for one in objects],
@@ -99,43 +99,43 @@ def _contents(objects: tuple[ListedObject, ...], asked: ListQuery, owner: bool) 
 
 
 async def list_objects(request: Request) -> Reply:
-    asked = list_query(request)
+    params = list_query(request)
     marker = request.query.get("marker", "")
-    page = await _page(request, asked, marker)
+    page = await _page(request, params, marker)
     after = page.next_after
-    next_marker = asked.encode(after) if after is not None and asked.delimiter else None
+    next_marker = params.encode(after) if after is not None and params.delimiter else None
     return xml_reply(
         "ListBucketResult",
         fields(Name=request.bucket),
-        asked.echo(Marker=marker),
-        fields(NextMarker=next_marker, MaxKeys=asked.limit, IsTruncated=after is not None),
-        _contents(page.objects, asked, owner=True),
-        asked.common_prefixes(page.common_prefixes),
+        params.echo(Marker=marker),
+        fields(NextMarker=next_marker, MaxKeys=params.limit, IsTruncated=after is not None),
+        _contents(page.objects, params, owner=True),
+        params.common_prefixes(page.common_prefixes),
     )
 
 
 async def list_objects_v2(request: Request) -> Reply:
-    asked = list_query(request)
+    params = list_query(request)
     query = request.query
     start_after = query.get("start-after", "")
     token = query.get("continuation-token")
     after = codec.parse_list_token(token) if token is not None else start_after
-    page = await _page(request, asked, after)
+    page = await _page(request, params, after)
     next_token = None if page.next_after is None else codec.list_token(page.next_after)
     return xml_reply(
         "ListBucketResult",
         fields(Name=request.bucket),
-        asked.echo(StartAfter=start_after) if start_after else asked.echo(),
+        params.echo(StartAfter=start_after) if start_after else params.echo(),
         fields(ContinuationToken=token, NextContinuationToken=next_token),
         fields(KeyCount=len(page.objects) + len(page.common_prefixes)),
-        fields(MaxKeys=asked.limit, IsTruncated=next_token is not None),
-        _contents(page.objects, asked, owner=query.get("fetch-owner", "").lower() == "true"),
-        asked.common_prefixes(page.common_prefixes),
+        fields(MaxKeys=params.limit, IsTruncated=next_token is not None),
+        _contents(page.objects, params, owner=query.get("fetch-owner", "").lower() == "true"),
+        params.common_prefixes(page.common_prefixes),
     )
 
 
 async def list_versions(request: Request) -> Reply:
-    asked = list_query(request)
+    params = list_query(request)
     marker = request.query.get("key-marker", "")
     version_marker = request.query.get("version-id-marker", "")
     if version_marker and not marker:
@@ -144,31 +144,31 @@ async def list_versions(request: Request) -> Reply:
         )
     page = await request.store.list_versions(
         request.bucket,
-        prefix=asked.prefix,
-        delimiter=asked.delimiter,
+        prefix=params.prefix,
+        delimiter=params.delimiter,
         after=marker,
         after_version=requested_version(version_marker or None),
-        limit=asked.limit,
+        limit=params.limit,
         deadline=request.deadline,
     )
     info = await request.info()
-    next_key = asked.encode(page.next_key) if page.next_key else None
+    next_key = params.encode(page.next_key) if page.next_key else None
     return xml_reply(
         "ListVersionsResult",
         fields(Name=request.bucket),
-        asked.echo(KeyMarker=marker),
+        params.echo(KeyMarker=marker),
         fields(VersionIdMarker=version_marker, NextKeyMarker=next_key),
         fields(NextVersionIdMarker=(next_key and page.next_version) or None),
-        fields(MaxKeys=asked.limit, IsTruncated=next_key is not None),
-        _versions(page.versions, asked, info.owner),
-        asked.common_prefixes(page.common_prefixes),
+        fields(MaxKeys=params.limit, IsTruncated=next_key is not None),
+        _versions(page.versions, params, info.owner),
+        params.common_prefixes(page.common_prefixes),
     )
 
 
-def _versions(listed: tuple[ListedVersion, ...], asked: ListQuery, bucket_owner: str) -> list[Xml]:
+def _versions(listed: tuple[ListedVersion, ...], params: ListQuery, bucket_owner: str) -> list[Xml]:
     def identity(entries: list[ListedVersion]) -> tuple[list[str], ...]:
         return (
-            [*map(asked.encode, [one.key for one in entries])],
+            [*map(params.encode, [one.key for one in entries])],
             [shown_id(one.record) for one in entries],
             ["true" if one.is_latest else "false" for one in entries],
             [codec.iso_date(one.record.mtime_ns) for one in entries],

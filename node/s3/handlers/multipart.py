@@ -185,41 +185,41 @@ def _checksum(algorithm: str, kind: str) -> Xml:
 
 
 async def list_uploads(request: Request) -> Reply:
-    asked = list_query(request, "max-uploads")
+    params = list_query(request, "max-uploads")
     query = request.query
     key_marker = query.get("key-marker", "")
     upload_marker = query.get("upload-id-marker", "") if key_marker else ""
-    if asked.limit == 0:
+    if params.limit == 0:
         await request.store.head_bucket(request.bucket, deadline=request.deadline)
         page = UploadListing(uploads=(), common_prefixes=(), next_key=None, next_upload_id=None)
     else:
         page = await request.store.list_uploads(
             request.bucket,
-            prefix=asked.prefix,
-            delimiter=asked.delimiter,
+            prefix=params.prefix,
+            delimiter=params.delimiter,
             after_key=key_marker,
             after_upload_id=upload_marker,
-            limit=asked.limit,
+            limit=params.limit,
             deadline=request.deadline,
         )
     following = None
     if page.next_key is not None:
-        next_key = asked.encode(page.next_key)
+        next_key = params.encode(page.next_key)
         following = fields(NextKeyMarker=next_key, NextUploadIdMarker=page.next_upload_id or "")
     return xml_reply(
         "ListMultipartUploadsResult",
         fields(Bucket=request.bucket),
-        asked.echo(KeyMarker=key_marker),
+        params.echo(KeyMarker=key_marker),
         following,
-        fields(UploadIdMarker=upload_marker, MaxUploads=asked.limit),
+        fields(UploadIdMarker=upload_marker, MaxUploads=params.limit),
         fields(IsTruncated=following is not None),
         rows(
             "<Upload><Key>%s</Key><UploadId>%s</UploadId>%s<Initiated>%s</Initiated>%s</Upload>",
-            [*map(asked.encode, [one.key for one in page.uploads])],
+            [*map(params.encode, [one.key for one in page.uploads])],
             [one.upload_id for one in page.uploads],
             [_ownership(one.owner) for one in page.uploads],
             [codec.iso_date(round(one.initiated_s * 1e9)) for one in page.uploads],
             [_checksum(one.checksum_algorithm, one.checksum_type) for one in page.uploads],
         ),
-        asked.common_prefixes(page.common_prefixes),
+        params.common_prefixes(page.common_prefixes),
     )

@@ -134,7 +134,7 @@ async def put_retention(request: Request) -> Reply:
     bypass = await bypasses_governance(request, request.key)
     await _protect(
         request,
-        lambda there: there.retained(mode, until_ns, now_ns, bypass=bypass),
+        lambda current: current.retained(mode, until_ns, now_ns, bypass=bypass),
         Subresource.RETENTION,
     )
     return Reply()
@@ -154,7 +154,7 @@ async def put_legal_hold(request: Request) -> Reply:
         raise malformed("The legal hold Status must be ON or OFF")
     await _check_bucket(request)
     await _protect(
-        request, lambda there: replace(there, legal_hold=status == "ON"), Subresource.LEGAL_HOLD
+        request, lambda current: replace(current, legal_hold=status == "ON"), Subresource.LEGAL_HOLD
     )
     return Reply()
 

@@ -32,6 +32,7 @@ class RequestBody:
     """The body of one request. `size` is its decoded size in bytes."""
 
     __slots__ = (
+        "_chunks",
         "_claimed",
         "_decoder",
         "_digests",
@@ -40,7 +41,6 @@ class RequestBody:
         "_kept",
         "_md5",
         "_md5_claim",
-        "_pieces",
         "_receive",
         "_received",
         "_sha256_claim",
@@ -79,7 +79,7 @@ class RequestBody:
             self.want(self.checksum)
         if sha256_claim and "SHA256" not in self._digests:
             self._digests["SHA256"] = hashlib.sha256()
-        self._pieces: deque[memoryview] = deque()
+        self._chunks: deque[memoryview] = deque()
         self._received = 0
         self._ended = False
 
@@ -95,22 +95,22 @@ class RequestBody:
         if self._into is not None:
             return await self._take_into(self._into, view)
         filled = 0
-        room = len(view)
-        while filled < room:
-            if not self._pieces:
+        size = len(view)
+        while filled < size:
+            if not self._chunks:
                 if self._received >= self.size or self._ended:
                     break
                 await self._pull()
                 continue
-            piece = self._pieces[0]
-            take = min(len(piece), room - filled)
-            view[filled : filled + take] = piece[:take]
+            chunk = self._chunks[0]
+            take = min(len(chunk), size - filled)
+            view[filled : filled + take] = chunk[:take]
             filled += take
-            if take == len(piece):
-                self._pieces.popleft()
+            if take == len(chunk):
+                self._chunks.popleft()
             else:
-                self._pieces[0] = piece[take:]
-        if filled < room and self._received < self.size:
+                self._chunks[0] = chunk[take:]
+        if filled < size and self._received < self.size:
             raise _incomplete(self._received, self.size)
         return filled
 
@@ -195,13 +195,13 @@ class RequestBody:
             self._received += len(data)
             if self._received > self.size:
                 raise _too_long(self.size)
-            self._pieces.append(memoryview(data))
+            self._chunks.append(memoryview(data))
             return
         try:
-            pieces = self._decoder.feed(data)
+            chunks = self._decoder.feed(data)
         except AuthError as error:
             raise _as_client_error(error) from None
-        self._pieces.extend(pieces)
+        self._chunks.extend(chunks)
         self._received = self._decoder.received
 
 

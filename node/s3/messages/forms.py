@@ -74,9 +74,9 @@ class Form:
         while len(self._file) < most and not self._file_ended:
             if not await self._pull():
                 raise _malformed()
-        piece = bytes(self._file[:most])
+        chunk = bytes(self._file[:most])
         del self._file[:most]
-        return piece
+        return chunk
 
     async def finish(self) -> None:
         """Reads the rest of the body. Raises if the form is truncated, so that it is not stored."""
