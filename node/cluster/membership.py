@@ -121,7 +121,7 @@ class Membership:
         *,
         me: Identity,
         peers: Sequence[str],
-        pulse: HeartbeatSender,
+        heartbeats: HeartbeatSender,
         links: PeerLinks,
         clock: Clock,
         observer: Observer,
@@ -130,7 +130,7 @@ class Membership:
     ) -> None:
         now = clock.monotonic()
         self._me = me
-        self._pulse = pulse
+        self._heartbeats = heartbeats
         self._links = links
         self._clock = clock
         self._observer = observer
@@ -151,13 +151,13 @@ class Membership:
     # ---- lifecycle -------------------------------------------------------------------------------
     def start(self) -> None:
         self._tick_at = self._clock.monotonic()
-        self._pulse.start(
+        self._heartbeats.start(
             tuple(self._peers), self._rules.interval_s, self.due_heartbeat, self.answered
         )
         self._plan()
 
     def stop(self) -> None:
-        self._pulse.stop()
+        self._heartbeats.stop()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -61,7 +61,7 @@ class Node:
         self.membership = Membership(
             me=Identity(node=self.name, incarnation=incarnation, keys=ClusterKeys(secret)),
             peers=peers,
-            pulse=GrpcHeartbeatSender(),
+            heartbeats=GrpcHeartbeatSender(),
             links=self.links,
             clock=CLOCK,
             observer=NullObserver(),

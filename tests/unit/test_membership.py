@@ -197,7 +197,7 @@ class Node:
         self.membership = Membership(
             me=Identity(node=name, incarnation=incarnation, keys=ClusterKeys(secret, **former)),
             peers=tuple(each for each in NAMES if each != name),
-            pulse=NoPulse(),
+            heartbeats=NoPulse(),
             links=self.links,
             clock=hand,
             observer=self.notes,
