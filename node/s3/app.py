@@ -77,7 +77,7 @@ class S3App(FastAPI):
 
     pipeline: S3Pipeline
     services: Services
-    inside: LocalS3Client  # for the console and the admin APIs
+    local_client: LocalS3Client  # for the console and the admin APIs
     query: OtherApi | None = None
     madmin: OtherApi | None = None
     own_paths: frozenset[str]
@@ -188,7 +188,7 @@ def create_app(
         trace,
     )
     app.services = services
-    app.inside = LocalS3Client(services)
+    app.local_client = LocalS3Client(services)
     app.domains = (domain, website_domain)
     app.own_paths = frozenset(route.path for route in app.routes if isinstance(route, Route))
     app.mount("/", app.pipeline)

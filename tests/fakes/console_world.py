@@ -351,7 +351,7 @@ class Console:
         self.app = create_console(
             lambda: self.store,
             lambda: identity,
-            self.s3.inside,
+            self.s3.local_client,
             LocalIamClient(lambda: identity, issuers, self.clock, proxies),
             lambda: self.identities.store,
             self.view,

@@ -41,7 +41,7 @@ async def console(issuer: Issuer) -> Console:
     logins = BY_NAME["openid_logins"].parse(f"work=http://ci@{name}?role=staff")
     flow = CodeFlow(logins, issuers, HttpClient().send, found.guard, found.clock, SeededRng(7))
     found.app = create_console(
-        lambda: found.store, lambda: identity, found.s3.inside,
+        lambda: found.store, lambda: identity, found.s3.local_client,
         LocalIamClient(lambda: identity, issuers, found.clock, proxies, flow), lambda: found.identities.store,
         found.view, lambda: found.migrations,
         found.metrics, found.clock, SeededRng(8), settings, found.guard,

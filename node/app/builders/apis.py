@@ -42,7 +42,7 @@ def build_console(node: ApiHost, s3: S3App) -> App:
     return create_console(
         lambda: node.ready_engine().migration.store,
         lambda: node.ready_engine(explain=True).identity,
-        s3.inside,
+        s3.local_client,
         LocalIamClient(
             lambda: node.ready_engine().identity,
             node.issuers,
