@@ -92,9 +92,12 @@ def test_a_lost_lock_quorum_stops_writes_where_drives_alone_would_do() -> None:
     ("changes", "reason"),
     [
         ({"identity_ready": False}, "identities are not loaded yet"),
-        ({"hindrance": "parity differs from the cluster's"}, "parity differs from the cluster's"),
+        (
+            {"not_ready_reason": "parity differs from the cluster's"},
+            "parity differs from the cluster's",
+        ),
         ({"sets": ()}, "the cluster is not initialized yet"),
-        ({"sets": (), "hindrance": "waiting for n4"}, "waiting for n4"),
+        ({"sets": (), "not_ready_reason": "waiting for n4"}, "waiting for n4"),
     ],
 )
 def test_what_makes_a_node_unready_is_said(changes: dict[str, object], reason: str) -> None:
