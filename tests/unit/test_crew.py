@@ -154,7 +154,7 @@ async def test_a_relayed_request_is_answered_as_if_it_had_come_there() -> None:
 
 
 def test_news_of_epochs_is_told_once() -> None:
-    own, worker = SharedEpochCache(all_heard=True), SharedEpochCache(all_heard=False)
+    own, worker = SharedEpochCache(forward_observed=True), SharedEpochCache(forward_observed=False)
     worker.wrote(0, b"k", b"e" * 24, is_object=True)
     worker.observe_commit(0, b"other", b"e" * 24, is_object=True)
     written = messages.decode_written(messages.encode(worker.take()))
