@@ -87,10 +87,10 @@ STUCK_AFTER_S = 0.05  # a queue counts as stalled if no permit is released for t
 SLOW_CLIENT_S = 10.0  # total client delay before eviction in favor of queued requests
 TRANSFER_BASE_S = 60.0  # fixed part of a transfer's deadline
 OPEN_TIMEOUT_S = 15.0  # from a GET's admission to its first bytes
-ANSWER_BEAT_S = 10.0  # between keep-alive bytes during a slow copy
+RESPONSE_KEEPALIVE_INTERVAL_S = 10.0  # between keep-alive bytes during a slow copy
 MAX_CONFIGURATION_BYTES = 64 * KIB  # per bucket configuration document, which every node caches
 MAX_FORM_FIELDS_BYTES = 20 * KIB  # the fields before the file in a POST upload
-FORMS_AT_ONCE, FORMS_WAITING = 16, 64  # each POST upload buffers a chunk of its file
+FORM_CONCURRENCY, FORMS_WAITING = 16, 64  # each POST upload buffers a chunk of its file
 MAX_TAGS = 10
 MAX_BUCKET_TAGS = 50
 MAX_BUCKETS_LISTED = 10_000
@@ -111,12 +111,12 @@ PEER_UPLOAD_IDLE_S = PEER_DOWNLOAD_IDLE_S + 2 * LARGE_STRIPE_DATA_BYTES / MIN_CL
 HEARTBEAT_INTERVAL_S = 0.5
 QUIET_AFTER_S = 0.8  # a peer without traffic for this long is tried last and not waited for
 SUSPECT_AFTER_S = 1.5
-DEAD_AFTER_S = 2.5
+OFFLINE_AFTER_S = 2.5
 HEARTBEAT_MAX_LAG_S = 3.0  # an event loop that lags more counts as offline
 
-GAUGES_PAUSE_S = 0.5  # between updates of drive and set state in heartbeats and metrics
-PEER_FACTS_S = 1.0  # between requests for status reports while the console is in use
-PEER_FACTS_QUIET_S = 5.0  # the same after this long without a viewer, if repair is idle
+GAUGES_INTERVAL_S = 0.5  # between updates of drive and set state in heartbeats and metrics
+STATUS_REPORT_INTERVAL_S = 1.0  # between requests for status reports while the console is in use
+STATUS_REPORT_IDLE_INTERVAL_S = 5.0  # the same after this long without a viewer, if repair is idle
 
 # ---- drives --------------------------------------------------------------------------------------
 DRIVE_QUEUE_CALLS = 8192
@@ -241,7 +241,9 @@ KEY_USE_RESOLUTION_S = 900  # a stored use is replaced only by one this much new
 IDENTITY_DOCUMENT_BYTES = 8 * MIB  # the encrypted directory of users, keys and policies
 
 # ---- console and admin API -----------------------------------------------------------------------
-CONSOLE_ANSWER_S = 0.8  # a page waits this long for identities, then shows them as unavailable
+CONSOLE_IDENTITY_TIMEOUT_S = (
+    0.8  # a page waits this long for identities, then shows them as unavailable
+)
 SESSION_S = 12 * 3600.0
 LOGIN_BURST = 10  # attempts per address or access key
 LOGIN_REFILL_S = 6.0  # time to regain one attempt
@@ -255,22 +257,22 @@ CONSOLE_PAGE = 500  # objects per page
 ZIP_FILES = 10_000  # per zip download from the console
 
 # ---- start-up and shutdown -----------------------------------------------------------------------
-MAX_ADMIN_ANSWER_BYTES = 64 * MIB  # largest response that the command line reads
+MAX_ADMIN_RESPONSE_BYTES = 64 * MIB  # largest response that the command line reads
 MAX_CONFIG_BYTES = 1 * MIB  # the configuration file, and each file that a _FILE name points to
 MIN_MEMORY_BYTES = 256 * MIB
 MIN_PASSWORD_CHARACTERS = 8
 BOOTSTRAP_TIMEOUT_S = 3.0  # per request to one drive
 POOLS_STEP_S = 0.5  # between checks whether a pool change can advance
-CERTIFICATE_LOOK_S = 30.0  # between checks for a renewed certificate
+CERTIFICATE_CHECK_INTERVAL_S = 30.0  # between checks for a renewed certificate
 FILE_READ_TIMEOUT_S = 5.0  # for small files that are read while the node serves
-HANDSHAKE_ASK_S = 1.0
+HANDSHAKE_REQUEST_TIMEOUT_S = 1.0
 DRAIN_S = 7.0  # time for in-flight requests after SIGTERM
-LAST_WORDS_S = 0.5  # time at shutdown to deliver unlocks that were just sent
-WORKER_SILENT_S = 5.0  # an unresponsive worker or main process is abandoned after this
+UNLOCK_FLUSH_S = 0.5  # time at shutdown to deliver unlocks that were just sent
+WORKER_TIMEOUT_S = 5.0  # an unresponsive worker or main process is abandoned after this
 STOP_S = 9.5  # forced exit after SIGTERM, which is as safe as a power failure
-NODE_LOOK_S = 0.5  # between polls during a rolling restart
-NODE_RETURN_S = 600.0  # timeout of each step of a rolling restart
-REPAIR_SEEN_S = 5.0  # time for a node to learn the repair backlog of all drives
+NODE_POLL_INTERVAL_S = 0.5  # between polls during a rolling restart
+NODE_RESTART_TIMEOUT_S = 600.0  # timeout of each step of a rolling restart
+REPAIR_STATUS_DELAY_S = 5.0  # time for a node to learn the repair backlog of all drives
 BOOTSTRAP_REPORT_S = 5.0  # between log lines that report what bootstrap is waiting for
 
 # ---- observability -------------------------------------------------------------------------------

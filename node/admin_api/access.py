@@ -213,7 +213,7 @@ class AccessControl:
         return Requester(found.caller, "")
 
     def _lookup_deadline(self, request: Request) -> float:
-        soon = self._services.clock.monotonic() + limits.CONSOLE_ANSWER_S
+        soon = self._services.clock.monotonic() + limits.CONSOLE_IDENTITY_TIMEOUT_S
         return min(deadline_of(request), soon)
 
     # ---- authorization ----------------------------------------------------------------------------------

@@ -16,7 +16,7 @@ from iam.signer import encode_pairs, sign_headers
 from node.config.options import Secret
 from node.config.settings import InvalidConfig, parse_values
 from node.config.sources import resolve
-from node.limits import MAX_ADMIN_ANSWER_BYTES
+from node.limits import MAX_ADMIN_RESPONSE_BYTES
 from node.runtime.system import SystemClock
 from node.runtime.tls import as_file, read_pem
 
@@ -206,10 +206,10 @@ def _send(
     try:
         connection.request(method, target, body=body or None, headers=dict(headers))
         response = connection.getresponse()
-        answer = response.read(MAX_ADMIN_ANSWER_BYTES + 1)
-        if len(answer) > MAX_ADMIN_ANSWER_BYTES:
+        answer = response.read(MAX_ADMIN_RESPONSE_BYTES + 1)
+        if len(answer) > MAX_ADMIN_RESPONSE_BYTES:
             raise RequestFailed(
-                f"the response from {endpoint} exceeds the limit of {MAX_ADMIN_ANSWER_BYTES} bytes"
+                f"the response from {endpoint} exceeds the limit of {MAX_ADMIN_RESPONSE_BYTES} bytes"
             )
         if response.length:  # read(n) does not notice a connection that ends early
             raise http.client.IncompleteRead(answer, response.length)

@@ -15,7 +15,12 @@ import typer
 from node.cli.admin_requests import ConsoleOption, Endpoint, call_api
 from node.cli.client import RequestFailed
 from node.errors import ConfigError
-from node.limits import NODE_LOOK_S, NODE_RETURN_S, REPAIR_RUN_S, REPAIR_SEEN_S
+from node.limits import (
+    NODE_POLL_INTERVAL_S,
+    NODE_RESTART_TIMEOUT_S,
+    REPAIR_RUN_S,
+    REPAIR_STATUS_DELAY_S,
+)
 from node.runtime.system import SystemClock
 
 NODE_STOP_TIMEOUT_S = 15.0
@@ -146,7 +151,7 @@ class NodeController:
                 return str(error)
             return ""
 
-        self._until(refused, NODE_RETURN_S, f"{name} cannot be stopped safely")
+        self._until(refused, NODE_RESTART_TIMEOUT_S, f"{name} cannot be stopped safely")
         typer.echo(f"{name}: {action} requested")
         return incarnation
 
@@ -162,7 +167,7 @@ class NodeController:
                 return "node is finishing its requests"
             return "; ".join(now["hindrances"])
 
-        self._until(missing, NODE_RETURN_S, f"{name} does not accept writes")
+        self._until(missing, NODE_RESTART_TIMEOUT_S, f"{name} does not accept writes")
         typer.echo(f"{name}: accepts writes again after {self._clock.monotonic() - began:.1f} s")
 
     def _until_repaired(self) -> None:
@@ -177,14 +182,14 @@ class NodeController:
 
         def missing() -> str:
             since_s = self._clock.monotonic() - back
-            if since_s < REPAIR_SEEN_S:
+            if since_s < REPAIR_STATUS_DELAY_S:
                 return "collecting repair status from the drives"
             repair = self._request("GET", "/heal")
             if not repair["queue"] or repair["oldest_s"] + REPAIR_RUN_S < since_s:
                 return ""
             return "repair is paused" if repair["paused"] else "repair is restoring missed writes"
 
-        self._until(missing, NODE_RETURN_S, "objects are still degraded")
+        self._until(missing, NODE_RESTART_TIMEOUT_S, "objects are still degraded")
 
     def _until(self, missing: Callable[[], str], timeout_s: float, failure: str) -> None:
         """Polls `missing` until it returns "", and prints each new reason. Raises RequestFailed on timeout."""
@@ -196,7 +201,7 @@ class NodeController:
             if reason != last_reason:
                 typer.echo(f"  waiting: {reason}")
             last_reason = reason
-            asyncio.run(self._clock.sleep(NODE_LOOK_S))
+            asyncio.run(self._clock.sleep(NODE_POLL_INTERVAL_S))
 
     # ---- requests ----
     def _readiness(self, name: str) -> Any:

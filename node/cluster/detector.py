@@ -38,8 +38,8 @@ class DetectorRules:
     interval_s: float = limits.HEARTBEAT_INTERVAL_S
     suspect_s: float = limits.SUSPECT_AFTER_S
     suspect_cap_s: float = limits.SUSPECT_AFTER_S + 0.4
-    dead_s: float = limits.DEAD_AFTER_S
-    dead_cap_s: float = limits.DEAD_AFTER_S + 0.4
+    dead_s: float = limits.OFFLINE_AFTER_S
+    dead_cap_s: float = limits.OFFLINE_AFTER_S + 0.4
     max_lag_s: float = limits.HEARTBEAT_MAX_LAG_S
 
     def __post_init__(self) -> None:

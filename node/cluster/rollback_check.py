@@ -27,7 +27,7 @@ from node.cluster.membership import Status
 from node.cluster.topology import Topology
 from node.drives.gate import DriveState, LocalDrive
 from node.errors import ClientError, HoldfastError
-from node.limits import DEAD_AFTER_S, WATERMARK_INTERVAL_S, WATERMARK_PEER_TIMEOUT_S
+from node.limits import OFFLINE_AFTER_S, WATERMARK_INTERVAL_S, WATERMARK_PEER_TIMEOUT_S
 from node.protocol import drive_ops, watermarks
 from node.protocol.drive_ops import Watermark
 from node.rpc.methods import Method
@@ -183,7 +183,7 @@ class RollbackCheck:
     def _may_live(self, peer: str) -> bool:
         status = self._members.state(peer).status
         if status is Status.UNKNOWN:
-            return self._clock.monotonic() - self._began < DEAD_AFTER_S
+            return self._clock.monotonic() - self._began < OFFLINE_AFTER_S
         return status is not Status.DEAD
 
     def _due(self, companions: frozenset[str]) -> list[str]:

@@ -257,7 +257,7 @@ def assert_tables(peer_methods: Iterable[str]) -> None:
         for name, call in calls.items():
             assert call.attempt_s > 0 and call.max_running > 0, f"{table}[{name}]: bounds"
             assert call.attempt_s < shortest_s, f"{table}[{name}]: outlives the request it serves"
-    assert limits.SUSPECT_AFTER_S < limits.DEAD_AFTER_S < limits.HEARTBEAT_MAX_LAG_S
+    assert limits.SUSPECT_AFTER_S < limits.OFFLINE_AFTER_S < limits.HEARTBEAT_MAX_LAG_S
 
 
 def _assert_keys(table: str, rows: Mapping[str, CallPolicy], wanted: frozenset[str]) -> None:

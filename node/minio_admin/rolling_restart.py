@@ -50,7 +50,7 @@ class RollingRestart:
 
     async def _end(self, name: str) -> NodeReadiness:
         """Restarts a node, retrying until it can be stopped safely."""
-        end = self._clock.monotonic() + limits.NODE_RETURN_S
+        end = self._clock.monotonic() + limits.NODE_RESTART_TIMEOUT_S
         while True:
             try:
                 return await self._view.stop_node(
@@ -61,7 +61,7 @@ class RollingRestart:
 
     async def _until_back(self, name: str, incarnation: int) -> None:
         """Waits until the node accepts writes again."""
-        end = self._clock.monotonic() + limits.NODE_RETURN_S
+        end = self._clock.monotonic() + limits.NODE_RESTART_TIMEOUT_S
         while True:
             await self._wait(end)
             with suppress(HoldfastError):  # the node is still starting
@@ -73,9 +73,9 @@ class RollingRestart:
         """Waits until the writes that a node missed have been repaired, so that the next node can be stopped."""
         back = self._clock.monotonic()
         while True:
-            await self._wait(back + limits.NODE_RETURN_S)
+            await self._wait(back + limits.NODE_RESTART_TIMEOUT_S)
             since_s, repair = self._clock.monotonic() - back, self._view.repair()
-            if since_s >= limits.REPAIR_SEEN_S and (
+            if since_s >= limits.REPAIR_STATUS_DELAY_S and (
                 not repair.queue or repair.oldest_s + limits.REPAIR_RUN_S < since_s
             ):
                 return
@@ -86,4 +86,4 @@ class RollingRestart:
     async def _wait(self, end: float) -> None:
         if self._clock.monotonic() >= end:
             raise CodedError("OperationAborted", "a step of the rolling restart timed out")
-        await self._clock.sleep(limits.NODE_LOOK_S)
+        await self._clock.sleep(limits.NODE_POLL_INTERVAL_S)

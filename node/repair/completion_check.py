@@ -25,7 +25,7 @@ CAUGHT_UP_AGE_S = 10.0  # repair has caught up when no queue entry is older
 
 
 class CompletionObserver(Protocol):
-    def census_failures(self, n: int) -> None: ...
+    def completion_failures(self, n: int) -> None: ...
 
 
 class CompletionCheck:
@@ -94,7 +94,7 @@ class CompletionCheck:
         self._wanted = True
         if not census.lacking:
             return  # a drive did not respond
-        self._observer.census_failures(len(census.lacking))
+        self._observer.completion_failures(len(census.lacking))
         self._log.warning(
             "redundancy scan found degraded objects; queueing repairs",
             lacking=len(census.lacking),

@@ -49,7 +49,7 @@ class RepairObserver(Protocol):
 
     def recommitted(self) -> None: ...
 
-    def census_failures(self, n: int) -> None:
+    def completion_failures(self, n: int) -> None:
         """Counts repairs after which a reachable drive was still missing shards."""
         ...
 
@@ -223,7 +223,7 @@ class RepairQueue:
         if outcome.lacking:
             self._backoff.note(key)
             if not outcome.lacking <= outcome.unreachable:
-                self._observer.census_failures(1)
+                self._observer.completion_failures(1)
             return False
         self._backoff.forget(key)
         self.status.repaired += 1

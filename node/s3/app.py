@@ -163,7 +163,7 @@ def create_app(
         get_store=store,
         get_identity=identity,
         make_access=Access,
-        forms=Bulkhead("forms", limits.FORMS_AT_ONCE, limits.FORMS_WAITING),
+        forms=Bulkhead("forms", limits.FORM_CONCURRENCY, limits.FORMS_WAITING),
         clock=clock,
         rng=rng,
         region=settings.region,

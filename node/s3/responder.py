@@ -49,7 +49,7 @@ class Responder:
     async def _keep_waiting(self) -> None:
         """Periodically sends whitespace before the document's root element."""
         while True:
-            await asyncio.sleep(limits.ANSWER_BEAT_S)
+            await asyncio.sleep(limits.RESPONSE_KEEPALIVE_INTERVAL_S)
             blank = b" "
             if not self.is_late:
                 await self.start(200, [XML])

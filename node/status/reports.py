@@ -15,7 +15,7 @@ import msgspec
 
 from node.drives.gate import DriveState, LocalDrive
 from node.errors import ClientError, DriveFailed, Unavailable
-from node.limits import ADMIN_PAGE, BOOTSTRAP_TIMEOUT_S, PEER_FACTS_QUIET_S
+from node.limits import ADMIN_PAGE, BOOTSTRAP_TIMEOUT_S, STATUS_REPORT_IDLE_INTERVAL_S
 from node.object_jobs.lifecycle import LifecycleStatus
 from node.observe.alerts import Alert
 from node.observe.history import HistoryPage
@@ -211,7 +211,7 @@ class StatusExchange:
         self._node = node
         self.cached: dict[str, tuple[float, NodeReport]] = {}
         self._repaired: list[tuple[float, int]] = []  # samples for the rate
-        self._asked_at = self._looked_at = -PEER_FACTS_QUIET_S
+        self._asked_at = self._looked_at = -STATUS_REPORT_IDLE_INTERVAL_S
 
     # ---- polling and peer requests --------------------------------------------------------------
     async def poll(self, deadline: float) -> None:
@@ -228,7 +228,10 @@ class StatusExchange:
     def is_due(self) -> bool:
         """Returns whether the peers should be polled now."""
         now = self._node.clock.monotonic()
-        if now - self._looked_at < PEER_FACTS_QUIET_S or now - self._asked_at >= PEER_FACTS_QUIET_S:
+        if (
+            now - self._looked_at < STATUS_REPORT_IDLE_INTERVAL_S
+            or now - self._asked_at >= STATUS_REPORT_IDLE_INTERVAL_S
+        ):
             return True
         facts = self.online_reports()
         return len(facts) <= len(self._node.membership.alive()) or any(

@@ -14,7 +14,7 @@ import msgspec
 from locks.errors import LockError
 from locks.messages import LockMode
 from node.errors import CodedError
-from node.limits import HANDSHAKE_ASK_S
+from node.limits import HANDSHAKE_REQUEST_TIMEOUT_S
 from node.quorum.fan_out import FanOut
 from node.rpc.methods import Method
 
@@ -90,7 +90,7 @@ async def _unstable_peers(node: Node, deadline: float) -> list[str]:
     """Describes the peers that look online but are stopping, unresponsive or newly restarted."""
     membership = node.membership
     alive = membership.alive()
-    until = min(deadline, node.clock.monotonic() + HANDSHAKE_ASK_S)
+    until = min(deadline, node.clock.monotonic() + HANDSHAKE_REQUEST_TIMEOUT_S)
     fan_out: FanOut[str, bytes] = FanOut()
     for peer in alive:
         fan_out.add(peer, node.peers.call(peer, Method.ADMIN, _ask, deadline=until))

@@ -482,7 +482,7 @@ def test_a_client_hears_that_its_copy_goes_on(
         return await copy(*arguments, **named)
 
     monkeypatch.setattr(world.store, "copy", slow)
-    monkeypatch.setattr(limits, "ANSWER_BEAT_S", 0.001)
+    monkeypatch.setattr(limits, "RESPONSE_KEEPALIVE_INTERVAL_S", 0.001)
     host, path = f"127.0.0.1:{world.port}", f"/{bucket}/copy"
     headers = {"host": host, "x-amz-copy-source": f"{bucket}/k"}
     headers |= sign_headers(

@@ -2,7 +2,7 @@
 
 Time is virtual, messages take a moment, and any node can lose power at any message. Everything from
 node.app.engine down to the drive's catalog is the product's; in place of gRPC there is a call on the other
-node's handlers, in place of the heartbeats a verdict DEAD_AFTER_S after the cut.
+node's handlers, in place of the heartbeats a verdict OFFLINE_AFTER_S after the cut.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ from node.errors import HoldfastError, TargetDown, TargetFailed
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS
 from node.limits import (
-    DEAD_AFTER_S,
     DRIVE_UNLINK_AFTER_S,
     MIB,
+    OFFLINE_AFTER_S,
     QUIET_AFTER_S,
     SUSPECT_AFTER_S,
 )
@@ -704,7 +704,7 @@ class ClusterWorld:
         loop.call_soon(_end, node.life)
         life = node.life
         loop.call_later(SUSPECT_AFTER_S, self._tell, life, Status.SUSPECT)
-        loop.call_later(DEAD_AFTER_S, self._tell, life, Status.DEAD)
+        loop.call_later(OFFLINE_AFTER_S, self._tell, life, Status.DEAD)
 
     def _tell(self, life: Life, status: Status) -> None:
         if self.nodes[life.name].life is not life:
@@ -750,7 +750,7 @@ class ClusterWorld:
 
     async def notice(self) -> None:
         """Until every verdict on a cut is in."""
-        await asyncio.sleep(DEAD_AFTER_S + 0.5)
+        await asyncio.sleep(OFFLINE_AFTER_S + 0.5)
 
     # ---- checks ----------------------------------------------------------------------------------
     async def repair(self, rounds: int = 40) -> None:

@@ -6,7 +6,7 @@ import asyncio
 import json
 from typing import Any
 
-from node.limits import DEAD_AFTER_S, LOCK_LEASE_S
+from node.limits import LOCK_LEASE_S, OFFLINE_AFTER_S
 from tests.sim.asks import CONSOLE_PORT
 from tests.sim.world import World, simulate
 
@@ -92,7 +92,7 @@ def test_a_node_that_the_cluster_needs_stays_unless_it_is_forced() -> None:
     async def scenario(world: World) -> None:
         await start(world)
         world.power_off(4)
-        await asyncio.sleep(DEAD_AFTER_S + 1.0)
+        await asyncio.sleep(OFFLINE_AFTER_S + 1.0)
         status, said = await end(world, "stop", 2)
         assert status == 409 and "set 0 misses" in said["message"]
         assert await put(world) == 200 and world.boxes[2].serving

@@ -47,7 +47,7 @@ WHOLE = bucket_archive(
 @pytest.fixture(autouse=True)
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """A loaded machine is no cluster that cannot answer."""
-    monkeypatch.setattr(limits, "CONSOLE_ANSWER_S", 60.0)
+    monkeypatch.setattr(limits, "CONSOLE_IDENTITY_TIMEOUT_S", 60.0)
 
 
 async def sent(

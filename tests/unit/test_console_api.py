@@ -113,7 +113,7 @@ async def test_unknown_identities_are_503_and_no_failed_guess(console: Console) 
             begun = console.clock.monotonic()
             answer = await client.post("/api/login", json=given)
             assert _code(answer) == (503, "ServiceUnavailable")
-            assert console.clock.monotonic() - begun < limits.CONSOLE_ANSWER_S + 2
+            assert console.clock.monotonic() - begun < limits.CONSOLE_IDENTITY_TIMEOUT_S + 2
         assert (await client.post("/api/login", json=KEYS)).status_code == 200
 
 
@@ -192,7 +192,7 @@ def test_identities_that_are_not_known_are_503_within_a_second(console: Console)
         begun = console.clock.monotonic()
         answer = await console.signed("GET", f"{ADMIN_V1}/cluster", access_key="HFSOMEBODY")
         assert _code(answer) == (503, "ServiceUnavailable") and answer.headers["retry-after"]
-        assert console.clock.monotonic() - begun <= limits.CONSOLE_ANSWER_S
+        assert console.clock.monotonic() - begun <= limits.CONSOLE_IDENTITY_TIMEOUT_S
         assert (await console.signed("GET", f"{ADMIN_V1}/cluster")).status_code == 200
 
     run_virtual(story())

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from node.drives.gate import DriveState, LocalDrive
-from node.limits import PEER_FACTS_QUIET_S, PEER_FACTS_S
+from node.limits import STATUS_REPORT_IDLE_INTERVAL_S, STATUS_REPORT_INTERVAL_S
 from node.status.reports import NodeReport, StatusExchange
 
 PEERS = ("b:1", "c:1")
@@ -41,8 +41,8 @@ class Node:
 async def rounds(facts: StatusExchange, node: Node, seconds: float) -> int:
     """-> how many rounds of questions went out in so long."""
     before = node.asked
-    for _ in range(round(seconds / PEER_FACTS_S)):
-        node.now += PEER_FACTS_S
+    for _ in range(round(seconds / STATUS_REPORT_INTERVAL_S)):
+        node.now += STATUS_REPORT_INTERVAL_S
         await facts.poll(node.now + 2)
     return (node.asked - before) // len(PEERS)
 
@@ -56,16 +56,16 @@ async def test_a_quiet_cluster_is_asked_seldom(node: Node) -> None:
     facts = StatusExchange(node)  # type: ignore[arg-type]
     await facts.poll(node.now + 2)
     assert node.asked == len(PEERS), "the first round comes at once"
-    assert await rounds(facts, node, 10 * PEER_FACTS_QUIET_S) == 10
+    assert await rounds(facts, node, 10 * STATUS_REPORT_IDLE_INTERVAL_S) == 10
 
 
 async def test_who_looks_sees_what_is_a_second_old(node: Node) -> None:
     facts = StatusExchange(node)  # type: ignore[arg-type]
     await rounds(facts, node, 20)
     facts.mark_viewed()
-    assert await rounds(facts, node, PEER_FACTS_QUIET_S - PEER_FACTS_S) == 4
+    assert await rounds(facts, node, STATUS_REPORT_IDLE_INTERVAL_S - STATUS_REPORT_INTERVAL_S) == 4
     facts.mark_viewed()
-    assert await rounds(facts, node, PEER_FACTS_QUIET_S - PEER_FACTS_S) == 4
+    assert await rounds(facts, node, STATUS_REPORT_IDLE_INTERVAL_S - STATUS_REPORT_INTERVAL_S) == 4
 
 
 @pytest.mark.parametrize("wrong", [{"queue": 1}, {"undecided": 1}])
@@ -83,7 +83,7 @@ async def test_a_living_peer_that_was_never_heard_is_asked_again(node: Node) -> 
     await rounds(facts, node, 5)
     node.membership.alive = lambda: PEERS
     before = node.asked
-    node.now += PEER_FACTS_S
+    node.now += STATUS_REPORT_INTERVAL_S
     await facts.poll(node.now + 2)
     assert node.asked - before == len(PEERS)
 

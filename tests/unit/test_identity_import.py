@@ -442,7 +442,7 @@ def test_files_of_another_version_are_named() -> None:
 @pytest.fixture(autouse=True)
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """A loaded machine is no cluster that cannot answer."""
-    monkeypatch.setattr(limits, "CONSOLE_ANSWER_S", 60.0)
+    monkeypatch.setattr(limits, "CONSOLE_IDENTITY_TIMEOUT_S", 60.0)
 
 
 # ---- the door ------------------------------------------------------------------------------------------

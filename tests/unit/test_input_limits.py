@@ -73,7 +73,7 @@ def serve() -> Iterator[Callable[[Respond], str]]:
 def test_a_command_never_takes_part_of_a_response_for_the_whole(
     serve: Callable[[Respond], str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(client, "MAX_ADMIN_ANSWER_BYTES", 100)
+    monkeypatch.setattr(client, "MAX_ADMIN_RESPONSE_BYTES", 100)
 
     def read(length: int, sent: int) -> bytes:
         url = serve(lambda _: (length, b"x" * sent))

@@ -356,8 +356,8 @@ class Restarting(FakeView):
 
 
 async def test_nodes_restart_one_after_another(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.limits.NODE_LOOK_S", 0.001)
-    monkeypatch.setattr("node.limits.REPAIR_SEEN_S", 0.002)
+    monkeypatch.setattr("node.limits.NODE_POLL_INTERVAL_S", 0.001)
+    monkeypatch.setattr("node.limits.REPAIR_STATUS_DELAY_S", 0.002)
     view = Restarting()
     restarts = RollingRestart(view, LoopClock(), _Silent())
     with pytest.raises(CodedError, match="misses"):

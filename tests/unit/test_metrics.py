@@ -266,7 +266,7 @@ REPORTS: list[tuple[Callable[[Metrics], None], str, float]] = [
         1,
     ),
     (lambda m: m.repair.repaired(4), "holdfast_repaired_shards_total", 4),
-    (lambda m: m.repair.census_failures(2), "holdfast_census_failures_total", 2),
+    (lambda m: m.repair.completion_failures(2), "holdfast_census_failures_total", 2),
     (lambda m: m.quorum.hedge("fast"), 'holdfast_hedges_total{class="fast"}', 1),
     (lambda m: m.quorum.straggler("bulk"), 'holdfast_stragglers_total{class="bulk"}', 1),
     (

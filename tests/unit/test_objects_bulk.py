@@ -14,7 +14,7 @@ from node.cluster.pools import LEVEL
 from node.config import feature_levels
 from node.drives.gate import operation_of
 from node.errors import HoldfastError, NoSuchKey, PreconditionFailed
-from node.limits import DEAD_AFTER_S, GROUP_DELETE_KEYS, MIB
+from node.limits import GROUP_DELETE_KEYS, MIB, OFFLINE_AFTER_S
 from node.model.objects import Conditions, DeleteResult, Deletion
 from node.model.protection import ObjectLocked
 from node.protocol.drive_ops import CommitCopy, DriveFault
@@ -343,7 +343,7 @@ def test_a_member_that_goes_dark_in_the_middle(message: int, with_versions: bool
         began = world.clock.monotonic()
         outcomes = await delete_all(world, by_name(keys))
         world.on_send = lambda sender, target, what: None
-        assert world.clock.monotonic() - began < DEAD_AFTER_S + 3
+        assert world.clock.monotonic() - began < OFFLINE_AFTER_S + 3
         assert not [one for one in outcomes if isinstance(one, HoldfastError)]
         await everywhere_gone(world)
         if not world.node(4).life.alive:

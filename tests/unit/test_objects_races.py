@@ -20,7 +20,7 @@ from node.errors import (
     PreconditionFailed,
     Unavailable,
 )
-from node.limits import BUCKET_CACHE_S, DEAD_AFTER_S, MIB
+from node.limits import BUCKET_CACHE_S, MIB, OFFLINE_AFTER_S
 from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObject
 from node.shards.bodies import BytesBody
@@ -133,7 +133,9 @@ def test_settings_change_while_a_node_is_dark_and_it_knows_them_when_it_is_back(
             1,
             lambda o, d: o.configure_bucket("bucket", lambda s: s.update(policy="new"), deadline=d),
         )
-        assert world.clock.monotonic() - began < DEAD_AFTER_S + 1, "who is dead is not waited for"
+        assert world.clock.monotonic() - began < OFFLINE_AFTER_S + 1, (
+            "who is dead is not waited for"
+        )
         await world.power_on(2)
         info = await world.on(2, lambda o, d: o.known_bucket("bucket", deadline=d))
         assert info.settings == {"policy": "new"}

@@ -15,7 +15,7 @@ from node.cluster.rollback_check import RollbackCheck, WatermarkExchange
 from node.drives.gate import DriveState
 from node.errors import ClientError, DriveFailed, TargetDown
 from node.limits import (
-    DEAD_AFTER_S,
+    OFFLINE_AFTER_S,
     WATERMARK_INTERVAL_S,
     WATERMARK_PEER_TIMEOUT_S,
     WATERMARK_STARTUP_INTERVAL_S,
@@ -253,4 +253,4 @@ async def test_nobody_talks_where_nothing_is_written() -> None:
     before = sum(node.asked for node in world.nodes.values())
     await asyncio.sleep(60.0)
     assert sum(node.asked for node in world.nodes.values()) == before
-    assert DEAD_AFTER_S < 60.0
+    assert OFFLINE_AFTER_S < 60.0

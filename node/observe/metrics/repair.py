@@ -58,7 +58,7 @@ class RepairMetrics:
     def repaired(self, n: int) -> None:
         self.repaired_shards.cell().value += n
 
-    def census_failures(self, n: int) -> None:
+    def completion_failures(self, n: int) -> None:
         self._scan_failures.cell().value += n
 
     def recommitted(self) -> None:
