@@ -202,7 +202,7 @@ def test_keys_that_minio_cannot_store_are_named_and_hold_up_no_other(world):
     until("the reason", lambda: "MinIO would drop the leading slash" in world.node.log())
     assert {pair.state(one) for one in refused} == {"PENDING"}
     assert [pair.read(one) for one in pair.arrived()] == [b"x"]
-    assert f"replication waits: {pair.bucket}/" in world.status()
+    assert f"replication is blocked: {pair.bucket}/" in world.status()
     for one in refused:
         pair.here.delete_object(**one)
 
@@ -248,7 +248,7 @@ def test_errors_of_the_whole_target_are_shown_and_new_credentials_need_no_restar
     for pair, its in zip(pairs, versions, strict=True):
         pair.wait(*its)
         assert len(pair.arrived()) == 2
-    until("the errors are gone", lambda: "replication waits" not in world.status())
+    until("the errors are gone", lambda: "replication is blocked" not in world.status())
 
     world.node.command("support", "bundle.tar.gz")
     with tarfile.open(world.servers.dir / "bundle.tar.gz") as bundle:

@@ -111,8 +111,8 @@ async def test_whose_part_is_missing_is_said_and_nothing_is_filled_in() -> None:
     found = await history(node, facts, "", coarse=False, deadline=5.0)
     assert found.nodes == ("a:1", "b:1", "c:1", "d:1")
     assert {each.node: each.reason for each in found.silent} == {
-        "c:1": "it is dark",
-        "d:1": "it does not answer",
+        "c:1": "offline",
+        "d:1": "not responding",
     }
     assert found.at_s == tuple(BEGAN_S + 10 * number for number in range(5))
     assert found.heard == (1, 2, 0, 0, 1)
