@@ -105,7 +105,7 @@ class Authorizer(Protocol):
         """Runs an IAM action with the parsed parameters in `given` and returns its response."""
         ...
 
-    async def take_role(
+    async def assume_role(
         self, scope: Scope, token: str, role: str, session: str, *, deadline: float
     ) -> tuple[Credential, str]:
         """Assumes a role of the default account with an OpenID Connect token. Returns credentials and session

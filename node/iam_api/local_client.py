@@ -113,7 +113,7 @@ class LocalIamClient:
             raise AuthError("AccessDenied", "Access Denied")
         return await row.handler(replace(call, given=given)) or {}
 
-    async def take_role(
+    async def assume_role(
         self, scope: Scope, token: str, role: str, session: str, *, deadline: float
     ) -> tuple[Credential, str]:
         """Assumes a role with an OpenID Connect token, for its maximum duration. Returns credential and session

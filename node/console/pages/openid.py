@@ -91,7 +91,7 @@ async def _role(request: Request, services: Services, proof: LoginResult) -> tup
     name = _session_name(proof.name)
     for role in proof.roles:
         try:
-            return await services.authorizer.take_role(
+            return await services.authorizer.assume_role(
                 request.scope, proof.token, role, name, deadline=deadline_of(request)
             )
         except (AuthError, ClientError) as error:
