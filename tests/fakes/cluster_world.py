@@ -44,6 +44,7 @@ from node.limits import (
 from node.model.objects import NewObject
 from node.objects.store import ObjectStore
 from node.observe.condition import Avoidance
+from node.observe.metrics import Metrics
 from node.peer_api.inbound import PeerContext
 from node.quorum.epoch_cache import EpochCache
 from node.quorum.sets import DRIVES_ONLINE, VIEW
@@ -76,6 +77,9 @@ class InlineCpu:
         return work(*arguments)
 
 
+_SUBSYSTEMS = tuple(vars(Metrics()))
+
+
 class Notes:
     """Stands in for the metrics; keeps what the tests ask for."""
 
@@ -86,7 +90,8 @@ class Notes:
         self.steps: dict[
             str, Avoidance
         ] = {}  # how well a peer or drive does; preferred if nothing is said
-        self.webhooks = self.replication = self
+        for subsystem in _SUBSYSTEMS:
+            setattr(self, subsystem, self)
 
     def shard_replaced(self, reason: str) -> None:
         self.replaced.append(reason)

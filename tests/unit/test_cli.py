@@ -412,7 +412,11 @@ class Cluster:
         self.asked: list[tuple[str, str, bool]] = []
         self.refuse: dict[str, int] = {}  # how often a node cannot be spared
         self.queue = 0
-        for name, value in (("NODE_LOOK_S", 0.0), ("REPAIR_SEEN_S", 0.0), ("NODE_RETURN_S", 0.2)):
+        for name, value in (
+            ("NODE_POLL_INTERVAL_S", 0.0),
+            ("REPAIR_STATUS_DELAY_S", 0.0),
+            ("NODE_RESTART_TIMEOUT_S", 0.2),
+        ):
             monkeypatch.setattr(f"node.cli.nodes.{name}", value)
         monkeypatch.setattr("node.cli.nodes.call_api", self.ask)
 
