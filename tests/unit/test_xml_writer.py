@@ -1,0 +1,37 @@
+"""The XML writer escapes every string, whichever function it is passed to."""
+
+from __future__ import annotations
+
+from xml.etree import ElementTree
+
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from node.xml_writer import EMPTY, element, fields, legal, rows
+
+
+@given(st.text().map(legal))
+@example('</a><b c="d">&amp;%s\r\n')
+def test_text_never_becomes_markup(text: str) -> None:
+    content = (element("a", text), fields(a=text), rows("<a>%s</a>", [text]))
+    root = ElementTree.fromstring(element("root", *content, attributes={"b": text}).encode())
+    assert root.attrib == {"b": text}
+    assert [(child.tag, child.text or "", len(child)) for child in root] == [("a", text, 0)] * 3
+
+
+@given(st.lists(st.text()))
+@example(["plain", "\ufffe"])
+@example(["plain", "\x7f"])
+def test_rows_escape_like_elements(texts: list[str]) -> None:
+    assert rows("<a>%s</a>", texts) == [element("a", text) for text in texts]
+
+
+def test_fields_keep_their_order_and_omit_only_none() -> None:
+    found = fields(Z=0, Y=False, X=None, W="", V=[fields(U=True)], T=EMPTY)
+    assert found.markup == "<Z>0</Z><Y>false</Y><W></W><V><U>true</U></V><T></T>"
+
+
+def test_rows_reject_columns_of_different_lengths() -> None:
+    with pytest.raises(ValueError, match="zip"):
+        rows("<a>%s%s</a>", ["1"], ["2", "3"])
