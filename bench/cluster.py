@@ -20,8 +20,8 @@ from pathlib import Path
 from bench import machine
 
 ROOT = Path(__file__).resolve().parents[1]
-READY_S = 120.0
-ROOM = 6 << 30  # bytes a tmpfs must have free to be used
+START_TIMEOUT_S = 120.0
+MIN_TMPFS_FREE = 6 << 30  # bytes a tmpfs must have free to be used
 NODES = 4
 DEV = [sys.executable, "-m", "node.cli", "dev"]
 
@@ -32,7 +32,7 @@ def scratch_dir(*, on_disk: bool = False) -> Path:
         return Path(tempfile.mkdtemp(prefix="holdfast-bench-", dir="/var/tmp"))
     shm = Path("/dev/shm")
     with contextlib.suppress(OSError):
-        if shutil.disk_usage(shm).free >= ROOM:
+        if shutil.disk_usage(shm).free >= MIN_TMPFS_FREE:
             return Path(tempfile.mkdtemp(prefix="holdfast-bench-", dir=shm))
     return Path(tempfile.mkdtemp(prefix="holdfast-bench-"))
 
@@ -101,7 +101,7 @@ class DevCluster:
         )
         threading.Thread(target=self._drain, daemon=True).start()
         while not self.ready.wait(0.1):
-            if self.process.poll() is not None or time.monotonic() - begun > READY_S:
+            if self.process.poll() is not None or time.monotonic() - begun > START_TIMEOUT_S:
                 self.stop()
                 said = self.log_path.read_text()[-3000:] if self.log_path.exists() else ""
                 raise ClusterFailed(f"the cluster did not start; it said:\n{said}")
@@ -109,7 +109,7 @@ class DevCluster:
         # A node loads its console after half a minute, unless it was asked for: that is no case's work.
         for node in range(self.nodes):
             console = http.client.HTTPConnection(
-                "127.0.0.1", self.base_port + 10 * node + 1, timeout=READY_S
+                "127.0.0.1", self.base_port + 10 * node + 1, timeout=START_TIMEOUT_S
             )
             with contextlib.closing(console):
                 console.request("GET", "/")

@@ -31,7 +31,7 @@ def role(pid: int) -> str:
     return NODE
 
 
-def judge(figures: Figures, nodes: Sequence[Sequence[int]], roles: dict[int, str]) -> Figures:
+def extrapolate(figures: Figures, nodes: Sequence[Sequence[int]], roles: dict[int, str]) -> Figures:
     """`figures` of bench.s3load with "server_threads"; `nodes`: the processes of each; -> more figures."""
     count, took = figures["ops"], figures.get("server_threads")
     if not count or not took:

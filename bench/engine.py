@@ -83,7 +83,7 @@ class Conn:
 
 
 @dataclass(slots=True)
-class Tally:
+class Counters:
     """What a run counted; latencies in seconds by operation, "error" for failed ones."""
 
     latencies: dict[str, list[float]] = field(default_factory=lambda: collections.defaultdict(list))
@@ -130,7 +130,7 @@ class Engine:
         self.addresses, self.bodies = addresses, bodies
         self.source, self.listed = source, listed
         self.verify, self.ranged, self.timeout_s = verify, ranged, timeout_s
-        self.tally = Tally()
+        self.tally = Counters()
         self._epoll = select.epoll()
         self._by_fd: dict[int, Conn] = {}
         self._idle: list[Conn] = []

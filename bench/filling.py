@@ -35,7 +35,7 @@ def fill(folder: Path, bucket: str, like: str, keys: Iterable[str]) -> None:
             count += 1
         writer.finish()
         for catalog in catalogs:
-            _take_in(catalog, bucket, sorted_rows, count)
+            _ingest(catalog, bucket, sorted_rows, count)
 
 
 def _record(catalog: Path, bucket: str, key: str) -> records.Record:
@@ -62,7 +62,7 @@ def _rows(
         yield row, rows.encode(row, rows.RegisterRow(epoch, (entry,)))
 
 
-def _take_in(catalog: Path, bucket: str, sorted_rows: str, count: int) -> None:
+def _ingest(catalog: Path, bucket: str, sorted_rows: str, count: int) -> None:
     engine = Engine(str(catalog))
     engine._db.ingest_external_file([sorted_rows])
     tally = rows.USAGE + bucket.encode()

@@ -36,7 +36,7 @@ from iam.signer import sign_headers
 from node.cli.client import console_of
 
 CONSOLE_PATH = "/admin/v1/cluster"  # what the console's first page asks for
-SURE = 0.95
+CONFIDENCE = 0.95
 
 
 # ---- arithmetic ------------------------------------------------------------------------------------
@@ -62,7 +62,7 @@ def estimate(values: Sequence[float]) -> Estimate:
     ordered, count = sorted(values), len(values)
     outside = 0.0  # the chance that the true median is below the lowest `cut` values
     cut = 0
-    while (outside + math.comb(count, cut) / 2**count) * 2 <= 1 - SURE:
+    while (outside + math.comb(count, cut) / 2**count) * 2 <= 1 - CONFIDENCE:
         outside += math.comb(count, cut) / 2**count
         cut += 1
     middle = statistics.median(ordered)

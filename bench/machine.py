@@ -50,7 +50,7 @@ def cpu_ticks(pids: list[int]) -> dict[int, tuple[int, int]]:
     return found
 
 
-def loops_and_rest(pids: list[int]) -> dict[int, tuple[int, int]]:
+def ticks_by_thread_kind(pids: list[int]) -> dict[int, tuple[int, int]]:
     """Ticks of each process's first thread, which has the event loop, and of all others."""
     found = {}
     for pid, (user, system) in cpu_ticks(pids).items():

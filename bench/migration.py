@@ -23,7 +23,7 @@ from tests.servers.minio import Minio, mc
 from tests.servers.process import Servers
 
 _SOURCE = "source"
-_POLL_S, _PATIENCE_S = 1.0, 3600.0
+_POLL_S, _TIMEOUT_S = 1.0, 3600.0
 
 
 def _cpu_s(pid: int) -> float:
@@ -49,7 +49,7 @@ class Comparison:
 
     def migrate(self, bucket: str) -> None:
         self._node.command("migrate", "start", "old", _SOURCE, "--into", bucket)
-        end = time.monotonic() + _PATIENCE_S
+        end = time.monotonic() + _TIMEOUT_S
         while "copy" not in self._api.reports(bucket):
             if time.monotonic() > end:
                 raise TimeoutError(f"the migration into {bucket} did not end")

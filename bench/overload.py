@@ -34,13 +34,13 @@ from bench.run import RESULTS, CaseFailed, endpoints, load, machine_name
 from bench.signer import Signer
 
 GIB = 1 << 30
-PIECE = bytes(256 * 1024)
+CHUNK = bytes(256 * 1024)
 SETTLE_S = 5.0
 RETRY_S = 1.0  # what Retry-After says
 
 
 @dataclass(slots=True)
-class Told:
+class Responses:
     """What the clients were told, and when."""
 
     refusals_s: list[float] = field(default_factory=list)
@@ -48,7 +48,7 @@ class Told:
     sent_bytes: Counter[int] = field(default_factory=Counter)  # of each upload
 
 
-def head_of(signer: Signer, host: str, number: int) -> bytes:
+def upload_head(signer: Signer, host: str, number: int) -> bytes:
     """Of an upload that waits for 100 Continue."""
     target, _ = signer.presign("PUT", host, f"/bench/large/{number}")
     return (
@@ -57,7 +57,7 @@ def head_of(signer: Signer, host: str, number: int) -> bytes:
     ).encode()
 
 
-def alone(endpoints: list[str], keys: tuple[str, str], seconds: float) -> list[float]:
+def probe_rejections(endpoints: list[str], keys: tuple[str, str], seconds: float) -> list[float]:
     """How long refusals take for one client that does nothing else: connection, request, answer.
 
     Clients of the crowd share a loop that is busy with sending, and feel that, too.
@@ -67,7 +67,7 @@ def alone(endpoints: list[str], keys: tuple[str, str], seconds: float) -> list[f
     while time.monotonic() < until:
         for endpoint in endpoints:
             where = urlsplit(endpoint)
-            head = head_of(signer, where.netloc, 1_000_000)
+            head = upload_head(signer, where.netloc, 1_000_000)
             began = time.perf_counter()
             with socket.create_connection((where.hostname, where.port), timeout=30) as connection:
                 connection.sendall(head)
@@ -78,17 +78,17 @@ def alone(endpoints: list[str], keys: tuple[str, str], seconds: float) -> list[f
     return took_s
 
 
-class Crowd:
+class UploadClients:
     """All clients that upload, on one loop. They wait for 100 Continue, as the AWS SDKs do."""
 
-    def __init__(self, cluster: DevCluster, told: Told) -> None:
+    def __init__(self, cluster: DevCluster, told: Responses) -> None:
         self._signer = Signer(cluster.access_key, cluster.secret_key, "us-east-1")
         self._told = told
 
     async def upload(self, endpoint: str, number: int, piece: bytes, pause_s: float) -> None:
         """Tries to upload 1 GiB, again and again."""
         where = urlsplit(endpoint)
-        head = head_of(self._signer, where.netloc, number)
+        head = upload_head(self._signer, where.netloc, number)
         while True:
             reader, writer = await asyncio.open_connection(where.hostname, where.port)
             try:
@@ -134,25 +134,25 @@ def node_mib(cluster: DevCluster) -> list[dict[str, int]]:
     ]
 
 
-async def crowd(cluster: DevCluster, args: argparse.Namespace) -> dict[str, Any]:
-    told = Told()
-    clients = Crowd(cluster, told)
+async def overload(cluster: DevCluster, args: argparse.Namespace) -> dict[str, Any]:
+    told = Responses()
+    clients = UploadClients(cluster, told)
     chosen = cluster.endpoints if args.node is None else [cluster.endpoints[args.node - 1]]
     each = [chosen[number % len(chosen)] for number in range(args.slow + args.uploads)]
     rest = highest = node_mib(cluster)
-    pause_s = len(PIECE) / MIB / args.client_mib_s if args.client_mib_s else 0.0
+    pause_s = len(CHUNK) / MIB / args.client_mib_s if args.client_mib_s else 0.0
     tasks = [
         asyncio.ensure_future(
             clients.upload(endpoint, n, b"x", 1.0)
             if n < args.slow
-            else clients.upload(endpoint, n, PIECE, pause_s)
+            else clients.upload(endpoint, n, CHUNK, pause_s)
         )
         for n, endpoint in enumerate(each)
     ]
     small = asyncio.ensure_future(asyncio.to_thread(small_requests, cluster, chosen, args.seconds))
     other = ProcessPoolExecutor(1, multiprocessing.get_context("spawn"))
     keys = (cluster.access_key, cluster.secret_key)
-    one = other.submit(alone, chosen, keys, args.seconds)
+    one = other.submit(probe_rejections, chosen, keys, args.seconds)
     while not small.done():
         await asyncio.sleep(2.0)
         now = await asyncio.to_thread(node_mib, cluster)
@@ -167,8 +167,8 @@ async def crowd(cluster: DevCluster, args: argparse.Namespace) -> dict[str, Any]
     return {
         "uploads with progress": len(moved),
         "MiB/s": round(sum(moved) / args.seconds, 1),
-        "refusals, in the crowd": spread(told.refusals_s),
-        "refusals, alone": spread(await asyncio.wrap_future(one)),
+        "refusals, in the crowd": latency_summary(told.refusals_s),
+        "refusals, alone": latency_summary(await asyncio.wrap_future(one)),
         **logged(cluster),
         "other answers": dict(told.other),
         "small requests": small.result(),
@@ -189,7 +189,7 @@ def logged(cluster: DevCluster) -> dict[str, Any]:
                     refusals_s.append(float(line["seconds"]))
                 elif line["event"] == "unexpected error":
                     unforeseen.append(text)
-    return {"refusals, by the nodes": spread(refusals_s), "unforeseen errors": unforeseen}
+    return {"refusals, by the nodes": latency_summary(refusals_s), "unforeseen errors": unforeseen}
 
 
 def small_requests(cluster: DevCluster, chosen: list[str], seconds: float) -> dict[str, Any]:
@@ -200,7 +200,7 @@ def small_requests(cluster: DevCluster, chosen: list[str], seconds: float) -> di
     return {name: found[name] for name in ("ops", "errors", "p50_ms", "p99_ms", "max_ms")}
 
 
-def spread(values: list[float]) -> dict[str, float]:
+def latency_summary(values: list[float]) -> dict[str, float]:
     if len(values) < 2:
         return {"count": len(values)}
     cuts = statistics.quantiles(values, n=100, method="inclusive")
@@ -240,7 +240,7 @@ def main() -> int:
             "--strict",
         ]
         load(cluster, [*endpoints(cluster, None), *first])
-        found = asyncio.run(crowd(cluster, args))
+        found = asyncio.run(overload(cluster, args))
     finally:
         cluster.stop()
         shutil.rmtree(cluster.folder, ignore_errors=True)

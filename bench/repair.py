@@ -20,11 +20,11 @@ from bench.run import CaseFailed, load
 from node.cli.client import AdminClient, ClientConfig, RequestFailed, console_of
 from node.config.options import Secret
 
-DARK = 4  # the node that misses the writes
+OFFLINE_NODE = 4  # the node that misses the writes
 SETTLE_S = 1.0
 
 
-class Measured:
+class RepairBenchmark:
     """A cluster whose repair is switched on and off between the rounds."""
 
     def __init__(self, cluster: DevCluster, args: argparse.Namespace) -> None:
@@ -73,9 +73,9 @@ def run(args: argparse.Namespace) -> list[tuple[dict[str, Any], dict[str, Any]]]
     cluster = DevCluster(folder, {"HOLDFAST_DURABILITY": "strict"})
     try:
         cluster.start()
-        measured = Measured(cluster, args)
+        measured = RepairBenchmark(cluster, args)
         measured.put("hot/", 500, slice(0, 4))
-        with cluster.frozen(DARK):
+        with cluster.frozen(OFFLINE_NODE):
             measured.heal(paused=True)
             measured.put("missed/", args.objects, slice(0, 3))
         time.sleep(5)

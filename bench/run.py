@@ -37,7 +37,7 @@ from bench.cluster import ROOT, ClusterFailed, DevCluster, scratch_dir
 from bench.engine import MIB
 
 RESULTS = ROOT / "bench-results"
-CASE_S = 900.0
+CASE_TIMEOUT_S = 900.0
 RCLONE = "rclone"  # a variant, in the table
 Figures = dict[str, Any]
 
@@ -54,7 +54,7 @@ def client(module: str, argv: list[str], env: dict[str, str]) -> Figures:
         env={**os.environ, **env},
         capture_output=True,
         text=True,
-        timeout=CASE_S,
+        timeout=CASE_TIMEOUT_S,
     )
     lines = done.stdout.splitlines()
     if done.returncode or not lines:
@@ -97,7 +97,7 @@ def transfer(cluster: DevCluster | yardstick.Rclone, case: Case, turn: int) -> F
     if isinstance(cluster, DevCluster):
         nodes = cluster.node_pids()
         roles = {pid: cores.role(pid) for node in nodes for pid in node}
-        figures |= cores.judge(figures, nodes, roles)
+        figures |= cores.extrapolate(figures, nodes, roles)
     if case.clear:
         count = max(figures["ops"], int(value_of(case.load, "--keys", "0")))
         clear = ["--op", "delete", "--conns", "4", "--count", str(count)]
@@ -290,13 +290,13 @@ def variants(args: argparse.Namespace, workers: tuple[int, ...]) -> dict[str, di
     return found
 
 
-def beside_yardstick(own: list[Figures], other: list[Figures], metric: str) -> float | None:
+def ratio_to_baseline(own: list[Figures], other: list[Figures], metric: str) -> float | None:
     """The median of the ratios of rounds that followed each other: the machine's speed changes."""
     ratios = [a[metric] / b[metric] for a, b in zip(own, other, strict=False) if b.get(metric)]
     return statistics.median(ratios) if ratios and own is not other else None
 
 
-def run_alike(
+def run_group(
     cases: list[Case], args: argparse.Namespace, folder: Path, screen: Console
 ) -> list[dict[str, Any]]:
     """Cases that want the same of a cluster, on one for each variant, their rounds interleaved."""
@@ -352,7 +352,7 @@ def run_alike(
                     rows.append({
                         "case": case.name, "variant": name, "durability": durability,
                         "metric": case.metric, "aim": case.aim, "aim_beside": case.aim_beside,
-                        "beside": beside_yardstick(found, rounds[RCLONE], case.metric),
+                        "beside": ratio_to_baseline(found, rounds[RCLONE], case.metric),
                         "figures": median_figures(found), "rounds": found,
                     })  # fmt: skip
     finally:
@@ -402,7 +402,7 @@ def main(argv: list[str] | None = None) -> int:
         folder = (
             args.dir / f"bench-{durability}-{nodes}" if args.dir else scratch_dir(on_disk=on_disk)
         )
-        rows += run_alike(chosen, args, folder, screen)
+        rows += run_group(chosen, args, folder, screen)
     screen.print(f"machine: {name}")
     screen.print(table(rows, last))
     screen.print(cores.table(rows))

@@ -16,7 +16,7 @@ from chaos.lab import LabError
 from chaos.ledger import value
 from chaos.observer import CLOSED, Observer, samples, wait_for
 from chaos.wire import WireError
-from chaos.world import ROOT, World, root_s3
+from chaos.world import ROOT, ClusterEnvironment, root_s3
 
 START_S = 90.0  # generous: the machine is shared
 REPAIR_S = 180.0
@@ -26,11 +26,11 @@ BUCKET = "ledger"
 class Cluster:
     """The world, an observer, and the clients that remember."""
 
-    def __init__(self, world: World, tmp: Path) -> None:
-        self.world, self.see, self.tmp = world, Observer(world), tmp
+    def __init__(self, world: ClusterEnvironment, tmp: Path) -> None:
+        self.world, self.observer, self.tmp = world, Observer(world), tmp
         self.missing_since: dict[int, float] = {}
 
-    def alive(self) -> list[int]:
+    def powered_nodes(self) -> list[int]:
         return [n for n in self.world.nodes if self.world.powered(n)]
 
     def endpoints(self, nodes: list[int]) -> str:
@@ -57,11 +57,13 @@ class Cluster:
         common = ["--endpoints", self.endpoints(nodes), "--journal", str(self.tmp / journal)]
         return self.program("ledger", verb, *common, "--prefix", f"{journal}/", *argv)
 
-    def load_goes_on(self, nodes: list[int], writes: int = 50) -> None:
+    def wait_for_writes(self, nodes: list[int], writes: int = 50) -> None:
         """Until these nodes have acknowledged so many more."""
 
         def written() -> float:
-            counts = (samples(self.see.metrics(node), "holdfast_requests_total") for node in nodes)
+            counts = (
+                samples(self.observer.metrics(node), "holdfast_requests_total") for node in nodes
+            )
             good = {"operation": "PutObject", "status": "200"}
             return sum(value for each in counts for labels, value in each if labels == good)
 
@@ -93,38 +95,43 @@ class Cluster:
 
     def ready(self) -> bool:
         now = time.monotonic()
-        missing = [n for n in self.alive() if not self.world.running(n)]
+        missing = [n for n in self.powered_nodes() if not self.world.running(n)]
         self.missing_since = {n: self.missing_since.get(n, now) for n in missing}
         for node, since in self.missing_since.items():
             if now - since > 5.0:  # a process that was just started may not be visible yet
                 said = self.world.log_path(node).read_text(errors="replace")[-3000:]
                 raise LabError(f"the server of node {node} ended; it said:\n{said}")
-        return all(self.see.healthy(n) for n in self.world.nodes)
+        return all(self.observer.healthy(n) for n in self.world.nodes)
 
     def locks_are_redundant(self) -> bool:
         """A node that has just started takes writes some seconds before its lock server counts."""
         try:
-            said = [self.see.s3_get(n, "/health/cluster?maintenance=true") for n in self.alive()]
+            said = [
+                self.observer.s3_get(n, "/health/cluster?maintenance=true")
+                for n in self.powered_nodes()
+            ]
         except WireError:
             return False
         return not any(b"lock servers are missing" in answer.body for answer in said)
 
     def repaired(self) -> bool:
-        depths = [self.see.gauge(n, "holdfast_repair_queue_depth") for n in self.alive()]
+        depths = [
+            self.observer.gauge(n, "holdfast_repair_queue_depth") for n in self.powered_nodes()
+        ]
         return all(depth == 0 for depth in depths)
 
-    def mended(self) -> bool:
+    def repair_finished(self) -> bool:
         """No shard is missing. The queues may keep notes of what is done already for some seconds more."""
         try:
-            return self.repaired() or self.census_is_whole()
+            return self.repaired() or self.fully_redundant()
         except OSError:  # no answer, or another than the one needed
             return False
 
     def breakers_everywhere(self, peer: int, state: int) -> bool:
-        others = [n for n in self.alive() if n != peer]
-        return all(self.see.all_breakers(n, peer, state) for n in others)
+        others = [n for n in self.powered_nodes() if n != peer]
+        return all(self.observer.all_breakers(n, peer, state) for n in others)
 
-    def whole(self) -> None:
+    def wait_until_healthy(self) -> None:
         """Every node powered and taking writes, every breaker closed, every shard in its place."""
         for node in self.world.nodes:
             if not self.world.powered(node):
@@ -134,19 +141,19 @@ class Cluster:
         for peer in self.world.nodes:
             closed = partial(self.breakers_everywhere, peer, CLOSED)
             wait_for(f"breakers of node {peer} are closed", closed, 30)
-        wait_for("nothing waits for repair", self.mended, REPAIR_S, step_s=0.5)
+        wait_for("nothing waits for repair", self.repair_finished, REPAIR_S, step_s=0.5)
 
-    def census_is_whole(self) -> bool:
+    def fully_redundant(self) -> bool:
         """Every object has a shard on every drive of its set."""
-        count = self.see.census(self.alive()[0])
+        count = self.observer.census(self.powered_nodes()[0])
         return bool(count["complete"] and count["whole"]) and count["objects"] > 0
 
 
-def finish(process: subprocess.Popen[str], timeout_s: float = 120.0, say: str = "") -> Any:
-    """Wait for a client program and parse its last line; `say` ends a running ledger."""
+def finish(process: subprocess.Popen[str], timeout_s: float = 120.0, stop_line: str = "") -> Any:
+    """Wait for a client program and parse its last line; `stop_line` ends a running ledger."""
     assert process.stdout is not None and process.stdin is not None
-    if say:
-        process.stdin.write(f"{say}\n")
+    if stop_line:
+        process.stdin.write(f"{stop_line}\n")
         process.stdin.flush()
     timer = threading.Timer(timeout_s, process.kill)
     timer.start()
@@ -158,7 +165,7 @@ def finish(process: subprocess.Popen[str], timeout_s: float = 120.0, say: str = 
     return json.loads(lines[-1])
 
 
-def keep_logs(world: World) -> None:
+def keep_logs(world: ClusterEnvironment) -> None:
     """Server logs of the last run, to be read after a failure."""
     folder = ROOT / "test-results" / "logs"
     folder.mkdir(parents=True, exist_ok=True)

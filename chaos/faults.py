@@ -45,10 +45,10 @@ FAULTS: dict[Kind, str] = {
     Kind.DRIVE_OLDER: "at its end the drive is put back as it was at its beginning; the node is killed for both",
 }
 DRIVE_FAULTS = frozenset(kind for kind in Kind if kind.startswith("drive-"))
-SILENT = frozenset(
+UNREACHABLE_FAULTS = frozenset(
     {Kind.POWER_OFF, Kind.KILL, Kind.FREEZE, Kind.FREEZE_HOST, Kind.UNPLUG, Kind.MUTE}
 )
-NODE_FAULTS = SILENT | {Kind.SLOW_LINK, Kind.DRIVE_OLDER}
+NODE_FAULTS = UNREACHABLE_FAULTS | {Kind.SLOW_LINK, Kind.DRIVE_OLDER}
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

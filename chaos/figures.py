@@ -10,36 +10,40 @@ from chaos.ledger import longest_gap, percentile
 SETTLED_S = 3.0  # after this a fault is known, and costs no more than a healthy p99 or two
 
 
-class Meaning(NamedTuple):
+class Measurement(NamedTuple):
     what: str
     unit: str = "s"
 
 
-FIGURES: dict[str, Meaning] = {
-    "requests": Meaning("requests", ""),
-    "failed": Meaning("failed requests", ""),
-    "failed_reads": Meaning("failed reads", ""),
-    "stall_s": Meaning("longest request"),
-    "gap_s": Meaning("longest time without a success"),
-    "settled_s": Meaning(f"longest request begun later than {SETTLED_S:.0f} s after a fault began"),
-    "refusal_s": Meaning("slowest refusal of a request begun later than 3 s after a fault began"),
-    "p99_before_ms": Meaning("p99 before the first fault", "ms"),
-    "p99_during_ms": Meaning(f"p99 later than {SETTLED_S:.0f} s after a fault began", "ms"),
-    "detected_s": Meaning("last breaker of the survivors open after"),
-    "console_s": Meaning("slowest console answer of the survivors"),
-    "login_s": Meaning("slowest login at the survivors"),
-    "upload_s": Meaning("upload took"),
-    "upload_gap_s": Meaning("longest gap in the upload's progress"),
-    "back_s": Meaning("all nodes take writes, all breakers closed, after the last fault's end"),
-    "repaired_s": Meaning("every object has all its shards, after load and faults"),
-    "lost": Meaning("acknowledged writes lost, or wrong answers", ""),
+MEASUREMENTS: dict[str, Measurement] = {
+    "requests": Measurement("requests", ""),
+    "failed": Measurement("failed requests", ""),
+    "failed_reads": Measurement("failed reads", ""),
+    "stall_s": Measurement("longest request"),
+    "gap_s": Measurement("longest time without a success"),
+    "settled_s": Measurement(
+        f"longest request begun later than {SETTLED_S:.0f} s after a fault began"
+    ),
+    "refusal_s": Measurement(
+        "slowest refusal of a request begun later than 3 s after a fault began"
+    ),
+    "p99_before_ms": Measurement("p99 before the first fault", "ms"),
+    "p99_during_ms": Measurement(f"p99 later than {SETTLED_S:.0f} s after a fault began", "ms"),
+    "detected_s": Measurement("last breaker of the survivors open after"),
+    "console_s": Measurement("slowest console answer of the survivors"),
+    "login_s": Measurement("slowest login at the survivors"),
+    "upload_s": Measurement("upload took"),
+    "upload_gap_s": Measurement("longest gap in the upload's progress"),
+    "back_s": Measurement("all nodes take writes, all breakers closed, after the last fault's end"),
+    "repaired_s": Measurement("every object has all its shards, after load and faults"),
+    "lost": Measurement("acknowledged writes lost, or wrong answers", ""),
 }
-ALWAYS = {"lost": 0.0}  # limits that no scenario can lift
+MANDATORY_LIMITS = {"lost": 0.0}  # limits that no scenario can lift
 
 Operation = Sequence[Any]  # (start, end, kind, succeeded)
 
 
-def of_operations(
+def measure_operations(
     operations: Sequence[Operation], begin: float, end: float, faults: Sequence[tuple[float, float]]
 ) -> dict[str, float]:
     """Figures of a load between `begin` and `end`, with the spans of its faults; all in monotonic seconds."""

@@ -34,7 +34,7 @@ from typing import Any
 from chaos.wire import S3, Credentials, Response, WireError, endpoint
 
 ABSENT = 0
-SHOWN = 40  # failures listed in full
+MAX_LISTED_FAILURES = 40  # failures listed in full
 
 
 def value(key: str, version: int, size: int) -> bytes:
@@ -44,7 +44,7 @@ def value(key: str, version: int, size: int) -> bytes:
 
 
 @dataclass(slots=True, kw_only=True)
-class Slot:
+class KeyState:
     """One key and the versions a read of it may return."""
 
     key: str
@@ -57,7 +57,7 @@ class Slot:
         self.unknown.discard(version)
         self.possible = {version} | self.unknown
 
-    def lost_track(self, version: int) -> None:
+    def outcome_unknown(self, version: int) -> None:
         self.unknown.add(version)
         self.possible.add(version)
 
@@ -69,7 +69,7 @@ class Slot:
         self.possible = {version} | self.unknown
         return True
 
-    def judge(self, status: int, body: bytes) -> str | None:
+    def check_read(self, status: int, body: bytes) -> str | None:
         """What is wrong with an answer to a read; None when nothing is."""
         if status == 404:
             return None if self.saw(ABSENT) else f"missing, expected {sorted(self.possible)}"
@@ -105,11 +105,11 @@ class Worker(threading.Thread):
         self.rng = random.Random(f"{args.seed}/{number}")
         mine = endpoints[number % len(endpoints) :] + endpoints[: number % len(endpoints)]
         self.clients = [
-            S3(endpoint(each), Credentials.of_environment(), timeout_s=args.timeout)
+            S3(endpoint(each), Credentials.from_environment(), timeout_s=args.timeout)
             for each in (mine if args.failover else mine[:1])
         ]
         self.slots = [
-            Slot(key=f"{args.prefix}{number:02d}/{n:03d}", size=self._size(n))
+            KeyState(key=f"{args.prefix}{number:02d}/{n:03d}", size=self._size(n))
             for n in range(args.slots)
         ]
         self.done: list[Operation] = []
@@ -134,7 +134,7 @@ class Worker(threading.Thread):
                 self.write(slot)
 
     def _call(
-        self, kind: str, method: str, slot: Slot, body: bytes, ok: set[int]
+        self, kind: str, method: str, slot: KeyState, body: bytes, ok: set[int]
     ) -> tuple[Response | None, int]:
         """One operation: its good answer or None, and how many attempts at how many endpoints it took."""
         start, failure, tries = time.monotonic(), "", 0
@@ -154,7 +154,7 @@ class Worker(threading.Thread):
         self.done.append(Operation(start=start, end=time.monotonic(), kind=kind, failure=failure))
         return None, tries
 
-    def write(self, slot: Slot, delete: bool = False) -> None:
+    def write(self, slot: KeyState, delete: bool = False) -> None:
         if delete:
             version, method, body, ok = ABSENT, "DELETE", b"", {200, 204}
         else:
@@ -165,11 +165,11 @@ class Worker(threading.Thread):
         if answer is not None:
             slot.acked(version)
         if answer is None or tries > 1:  # a failed attempt may still take effect later
-            slot.lost_track(version)
+            slot.outcome_unknown(version)
 
-    def read(self, slot: Slot) -> None:
+    def read(self, slot: KeyState) -> None:
         answer, _ = self._call("get", "GET", slot, b"", {200, 404})
-        if answer is not None and (complaint := slot.judge(answer.status, answer.body)):
+        if answer is not None and (complaint := slot.check_read(answer.status, answer.body)):
             self.wrong.append(f"{time.monotonic():.3f} {slot.key}: {complaint}")
 
 
@@ -184,7 +184,7 @@ def percentile(values: list[float], part: float) -> float:
     return values[min(len(values) - 1, int(len(values) * part))] if values else 0.0
 
 
-def second_of(done: list[Operation], second: int) -> dict[str, Any]:
+def summarize_second(done: list[Operation], second: int) -> dict[str, Any]:
     """One row of a run: what ended within this second of it."""
     took = sorted(op.end - op.start for op in done if op.failure is None)
     return {
@@ -212,7 +212,7 @@ def summary(done: list[Operation], begin: float, end: float) -> dict[str, Any]:
         "failed": len(bad),
         "failures": [
             {"at": op.end, "took_s": round(op.end - op.start, 3), "op": op.kind, "why": op.failure}
-            for op in bad[:SHOWN]
+            for op in bad[:MAX_LISTED_FAILURES]
         ],
         "longest_gap_s": round(gap_s, 3),
         "longest_gap_at": gap_at,
@@ -224,7 +224,7 @@ def summary(done: list[Operation], begin: float, end: float) -> dict[str, Any]:
             for op in slowest
         ],
         "operations": [[op.start, op.end, op.kind, op.failure is None] for op in done],
-        "seconds": [second_of(seconds[s], s) for s in seconds],
+        "seconds": [summarize_second(seconds[s], s) for s in seconds],
     }
 
 
@@ -246,7 +246,7 @@ def write(args: argparse.Namespace) -> dict[str, Any]:
         if stop.wait(max(0.0, low + 1 - time.monotonic())):
             break
         ended = [op for w in workers for op in list(w.done) if low <= op.end < low + 1]
-        print(json.dumps(second_of(ended, second)), flush=True)
+        print(json.dumps(summarize_second(ended, second)), flush=True)
         second += 1
     stop.wait(max(0.0, begin + args.seconds - time.monotonic()))
     stop.set()
@@ -270,20 +270,20 @@ def verify(args: argparse.Namespace) -> dict[str, Any]:
     endpoints = [endpoint(text) for text in args.endpoints.split(",")]
     wrong: list[str] = []
     failed: list[str] = []
-    narrowed: list[Slot] = []
+    narrowed: list[KeyState] = []
     mutex = threading.Lock()
 
     def work(share: list[tuple[int, list[Any]]], address: tuple[str, int]) -> None:
-        with S3(address, Credentials.of_environment(), timeout_s=args.timeout) as s3:
+        with S3(address, Credentials.from_environment(), timeout_s=args.timeout) as s3:
             for _, (key, size, last, possible, unknown) in share:
-                slot = Slot(
+                slot = KeyState(
                     key=key, size=size, last=last, possible=set(possible), unknown=set(unknown)
                 )
                 complaint = failure = None
                 try:
                     answer = s3.call("GET", f"/{args.bucket}/{key}")
                     if answer.status in (200, 404):
-                        complaint = slot.judge(answer.status, answer.body)
+                        complaint = slot.check_read(answer.status, answer.body)
                     else:
                         failure = f"{answer.status} {answer.body[:200].decode(errors='replace')}"
                 except WireError as error:
@@ -305,7 +305,12 @@ def verify(args: argparse.Namespace) -> dict[str, Any]:
         thread.join()
     rows = [[s.key, s.size, s.last, sorted(s.possible), sorted(s.unknown)] for s in narrowed]
     Path(args.journal).write_text(json.dumps(rows))
-    return {"keys": len(rows), "wrong": wrong, "failed": len(failed), "failures": failed[:SHOWN]}
+    return {
+        "keys": len(rows),
+        "wrong": wrong,
+        "failed": len(failed),
+        "failures": failed[:MAX_LISTED_FAILURES],
+    }
 
 
 def parser() -> argparse.ArgumentParser:

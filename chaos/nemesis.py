@@ -17,15 +17,21 @@ from typing import Any
 
 from chaos.faults import Fault, Kind
 from chaos.lab import LabError
-from chaos.running import Compose, RunningDev
-from chaos.world import LabWorld, LoopbackWorld, World, drive_process, workers
+from chaos.running import ComposeCluster, RunningDevCluster
+from chaos.world import (
+    ClusterEnvironment,
+    LabEnvironment,
+    LoopbackEnvironment,
+    drive_process,
+    workers,
+)
 
 MIB = 1 << 20
-ENDED_S = 15.0  # for the processes of a killed node
-Act = Callable[[Any, Fault], object]
+EXIT_TIMEOUT_S = 15.0  # for the processes of a killed node
+Action = Callable[[Any, Fault], object]
 
 
-def _each(act: Callable[[Any, int], object]) -> Act:
+def _each(act: Callable[[Any, int], object]) -> Action:
     """For every node of the fault."""
 
     def run(world: Any, fault: Fault) -> None:
@@ -35,7 +41,7 @@ def _each(act: Callable[[Any, int], object]) -> Act:
     return run
 
 
-def _each_drive(act: Callable[[Any, int, int, Fault], object]) -> Act:
+def _each_drive(act: Callable[[Any, int, int, Fault], object]) -> Action:
     def run(world: Any, fault: Fault) -> None:
         for node in fault.nodes:
             for drive in fault.drives:
@@ -44,7 +50,7 @@ def _each_drive(act: Callable[[Any, int, int, Fault], object]) -> Act:
     return run
 
 
-def _signal_drive(number: signal.Signals) -> Act:
+def _signal_drive(number: signal.Signals) -> Action:
     def send(world: Any, node: int, drive: int, _fault: Fault) -> None:
         with contextlib.suppress(ProcessLookupError):  # a node ends a drive that is silent for long
             os.kill(drive_process(world.pids(node), world.drive(node, drive)), number)
@@ -52,26 +58,26 @@ def _signal_drive(number: signal.Signals) -> Act:
     return _each_drive(send)
 
 
-def _end_readonly(world: LabWorld, node: int, drive: int, _fault: Fault) -> None:
+def _end_readonly(world: LabEnvironment, node: int, drive: int, _fault: Fault) -> None:
     """The drive's process lets go of the aborted file system; its node starts it again."""
     with contextlib.suppress(ProcessLookupError):
         os.kill(drive_process(world.pids(node), world.drive(node, drive)), signal.SIGKILL)
     world.lab.drives.ok(node, drive)
 
 
-def _killed(world: Any, node: int) -> None:
+def _kill_and_wait(world: Any, node: int) -> None:
     """The node's server and the processes of its drives have ended; what they wrote is there."""
-    kill = world.lab.kill if isinstance(world, LabWorld) else world.kill
+    kill = world.lab.kill if isinstance(world, LabEnvironment) else world.kill
     processes = [Path(f"/proc/{pid}/cwd") for pid in world.pids(node)]
     kill(node)
-    end = time.monotonic() + ENDED_S
-    while any(process.is_symlink() and _lives(process) for process in processes):
+    end = time.monotonic() + EXIT_TIMEOUT_S
+    while any(process.is_symlink() and _is_running(process) for process in processes):
         if time.monotonic() > end:
             raise LabError(f"processes of node {node} do not end")
         time.sleep(0.05)
 
 
-def _lives(cwd: Path) -> bool:
+def _is_running(cwd: Path) -> bool:
     """Whether a process still runs: one that has ended and was not collected yet has no folder."""
     try:
         cwd.readlink()
@@ -89,12 +95,12 @@ def _kill_worker(world: Any, node: int) -> None:
         os.kill(random.choice(there), signal.SIGKILL)
 
 
-def _started(world: Any, node: int) -> None:
-    start = world.lab.start if isinstance(world, LabWorld) else world.poweron
+def _start_node(world: Any, node: int) -> None:
+    start = world.lab.start if isinstance(world, LabEnvironment) else world.poweron
     start(node)
 
 
-def _aside(drive: Path) -> Path:
+def _snapshot_path(drive: Path) -> Path:
     """Where an older copy is kept: on another file system than a drive of the laboratory."""
     return Path(tempfile.gettempdir()) / f"holdfast-older-{drive.parent.name}-{drive.name}"
 
@@ -110,36 +116,36 @@ def _copy(source: Path, target: Path) -> None:
     shutil.copytree(source, target, dirs_exist_ok=True, ignore=shutil.ignore_patterns("lost+found"))
 
 
-def _keep_copy(world: Any, fault: Fault) -> None:
+def _take_snapshot(world: Any, fault: Fault) -> None:
     for node in fault.nodes:
-        _killed(world, node)
+        _kill_and_wait(world, node)
         for drive in fault.drives:
-            _copy(world.drive(node, drive), _aside(world.drive(node, drive)))
-        _started(world, node)
+            _copy(world.drive(node, drive), _snapshot_path(world.drive(node, drive)))
+        _start_node(world, node)
 
 
-def _put_back(world: Any, fault: Fault) -> None:
+def _restore_snapshot(world: Any, fault: Fault) -> None:
     for node in fault.nodes:
-        _killed(world, node)
+        _kill_and_wait(world, node)
         for drive in fault.drives:
-            aside = _aside(world.drive(node, drive))
+            aside = _snapshot_path(world.drive(node, drive))
             _copy(aside, world.drive(node, drive))
             shutil.rmtree(aside)
-        _started(world, node)
+        _start_node(world, node)
 
 
-def _mute(world: LabWorld, node: int) -> None:
+def _mute(world: LabEnvironment, node: int) -> None:
     others = ",".join(str(other) for other in world.nodes if other != node)
     world.lab.fabric.partition(f"{node}>{others}")
 
 
-_SAME: Mapping[Kind, tuple[Act, Act]] = {  # what every world can do
+_COMMON: Mapping[Kind, tuple[Action, Action]] = {  # what every world can do
     Kind.POWER_OFF: (
         lambda w, f: w.poweroff(*f.nodes),
         _each(lambda w, n: w.poweron(n)),
     ),
     Kind.DRIVE_STOP: (_signal_drive(signal.SIGSTOP), _signal_drive(signal.SIGCONT)),
-    Kind.DRIVE_OLDER: (_keep_copy, _put_back),
+    Kind.DRIVE_OLDER: (_take_snapshot, _restore_snapshot),
     Kind.KILL_WORKER: (_each(_kill_worker), lambda _w, _f: None),
 }
 _DRIVE_OK = _each_drive(lambda w, n, d, _: w.lab.drives.ok(n, d))
@@ -148,23 +154,23 @@ _STOPPED = (
     _each(lambda w, n: w.signal(n, signal.SIGCONT)),
 )
 _KILLED = (lambda w, f: w.poweroff(*f.nodes), _each(lambda w, n: w.poweron(n)))
-ACTS: Mapping[type[Any], Mapping[Kind, tuple[Act, Act]]] = {
-    LoopbackWorld: {
-        **_SAME,
+ACTIONS: Mapping[type[Any], Mapping[Kind, tuple[Action, Action]]] = {
+    LoopbackEnvironment: {
+        **_COMMON,
         Kind.KILL: (_each(lambda w, n: w.kill(n)), _each(lambda w, n: w.poweron(n))),
         Kind.FREEZE: _STOPPED,
     },
-    RunningDev: {
+    RunningDevCluster: {
         Kind.KILL: _KILLED,
         Kind.FREEZE: _STOPPED,
-        Kind.DRIVE_STOP: _SAME[Kind.DRIVE_STOP],
+        Kind.DRIVE_STOP: _COMMON[Kind.DRIVE_STOP],
     },
-    Compose: {
+    ComposeCluster: {
         Kind.KILL: _KILLED,
         Kind.FREEZE: (_each(lambda w, n: w.pause(n)), _each(lambda w, n: w.unpause(n))),
     },
-    LabWorld: {
-        **_SAME,
+    LabEnvironment: {
+        **_COMMON,
         Kind.KILL: (_each(lambda w, n: w.lab.kill(n)), _each(lambda w, n: w.lab.start(n))),
         Kind.FREEZE: (_each(lambda w, n: w.lab.hang(n)), _each(lambda w, n: w.lab.resume(n))),
         Kind.FREEZE_HOST: (
@@ -204,13 +210,13 @@ ACTS: Mapping[type[Any], Mapping[Kind, tuple[Act, Act]]] = {
 }
 
 
-def lacking(world: type[Any], faults: Sequence[Fault]) -> list[Kind]:
+def unsupported_faults(world: type[Any], faults: Sequence[Fault]) -> list[Kind]:
     """Those that this world cannot do."""
-    return sorted({fault.kind for fault in faults} - ACTS[world].keys())
+    return sorted({fault.kind for fault in faults} - ACTIONS[world].keys())
 
 
 @dataclass(slots=True, kw_only=True)
-class Done:
+class InjectedFault:
     """A fault that was done; monotonic seconds."""
 
     fault: Fault
@@ -218,13 +224,13 @@ class Done:
     ended: float | None = None
 
 
-class Nemesis:
+class FaultInjector:
     """One thread that follows the schedule from `start` on; `finish` undoes what is left."""
 
-    def __init__(self, world: World, faults: Sequence[Fault]) -> None:
-        self._world, self._acts = world, ACTS[type(world)]
+    def __init__(self, world: ClusterEnvironment, faults: Sequence[Fault]) -> None:
+        self._world, self._acts = world, ACTIONS[type(world)]
         self._faults = faults
-        self.done: dict[int, Done] = {}  # by the fault's place in the scenario
+        self.done: dict[int, InjectedFault] = {}  # by the fault's place in the scenario
         self.over = threading.Event()  # set once every fault has ended
         self._error: Exception | None = None
         self._stop = threading.Event()
@@ -266,7 +272,7 @@ class Nemesis:
 
     def _begin(self, number: int) -> None:
         fault = self._faults[number]
-        self.done[number] = Done(fault=fault, began=time.monotonic())
+        self.done[number] = InjectedFault(fault=fault, began=time.monotonic())
         self._acts[fault.kind][0](self._world, fault)
 
     def _end(self, number: int) -> None:

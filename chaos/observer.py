@@ -8,8 +8,8 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from chaos.wire import Response, Unexpected, WireError
-from chaos.world import World, connect
+from chaos.wire import Response, UnexpectedResponse, WireError
+from chaos.world import ClusterEnvironment, connect
 
 T = TypeVar("T")
 OPEN, CLOSED = 2, 0
@@ -26,15 +26,15 @@ def samples(text: str, name: str) -> list[tuple[dict[str, str], float]]:
     return found
 
 
-def need(answer: Response, fine: bool) -> None:
+def require(answer: Response, fine: bool) -> None:
     if not fine:
-        raise Unexpected(str(answer))
+        raise UnexpectedResponse(str(answer))
 
 
 class Observer:
     """Questions to the nodes of a world; each is one request with a bound of its own."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: ClusterEnvironment) -> None:
         self.world = world
         self.cookies: dict[int, str] = {}
 
@@ -53,7 +53,7 @@ class Observer:
 
     def metrics(self, node: int) -> str:
         answer = self.s3_get(node, "/metrics")
-        need(answer, answer.status == 200)
+        require(answer, answer.status == 200)
         return answer.body.decode()
 
     def breakers(self, node: int, peer: int) -> dict[str, int]:
@@ -103,9 +103,9 @@ class Observer:
         root = self.world.credentials
         keys = {"access_key": root.access_key, "secret_key": root.secret_key}
         answer = self.console(node, "POST", "/api/login", keys, timeout_s)
-        need(answer, answer.status in (200, 204))
+        require(answer, answer.status in (200, 204))
         cookie = answer.headers.get("set-cookie", "").partition(";")[0]
-        need(answer, bool(cookie))
+        require(answer, bool(cookie))
         return cookie
 
     def api(self, node: int, target: str, timeout_s: float = 5.0) -> Any:
@@ -116,7 +116,7 @@ class Observer:
         if answer.status == 401:  # the session may have died with the node
             self.cookies[node] = self.login(node)
             answer = self.console(node, "GET", target, None, timeout_s, self.cookies[node])
-        need(answer, answer.status == 200)
+        require(answer, answer.status == 200)
         return json.loads(answer.body)
 
     def census(self, node: int) -> dict[str, Any]:

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 
 CHUNK = 256 * 1024
 RESET = struct.pack("ii", 1, 0)  # SO_LINGER on, 0 s: close() sends RST
-CALL_S = 10.0
+CALL_TIMEOUT_S = 10.0
 
 
 @dataclass(slots=True, eq=False)
@@ -83,7 +83,7 @@ class Proxy:
         with self._mutex:
             self._inbox.append(run)
         self._wake_out.send(b"x")
-        if not done.wait(CALL_S):
+        if not done.wait(CALL_TIMEOUT_S):
             raise TimeoutError("the fault proxy does not answer")
 
     def route(self, node: int, target: tuple[str, int]) -> int:
@@ -126,7 +126,7 @@ class Proxy:
             self._stopped = True
 
         self._call(stop)
-        self._thread.join(CALL_S)
+        self._thread.join(CALL_TIMEOUT_S)
 
     # -- the proxy's own thread
 

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import msgspec
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
-from chaos.figures import ALWAYS, FIGURES
+from chaos.figures import MANDATORY_LIMITS, MEASUREMENTS
 from chaos.trial import Result
 
 WIDTH, HEIGHT = 720.0, 90.0  # of a plot
@@ -40,13 +40,13 @@ def table(results: Sequence[Result]) -> list[Row]:
     rows = []
     for result in results:
         scenario, title = result.scenario, result.scenario.title
-        limits = scenario.limits | ALWAYS
-        for name in [name for name in FIGURES if name in limits or name in scenario.aims]:
+        limits = scenario.limits | MANDATORY_LIMITS
+        for name in [name for name in MEASUREMENTS if name in limits or name in scenario.aims]:
             value = result.figures.get(name)
             rows.append(
                 Row(
                     title,
-                    FIGURES[name].what,
+                    MEASUREMENTS[name].what,
                     "not measured" if value is None else _with_unit(name, value),
                     _with_unit(name, limits.get(name)),
                     _with_unit(name, scenario.aims.get(name)),
@@ -82,14 +82,14 @@ def overview(results: Sequence[Result]) -> list[str]:
 def _with_unit(name: str, value: float | None) -> str:
     if value is None:
         return "-"
-    unit = FIGURES[name].unit
+    unit = MEASUREMENTS[name].unit
     text = f"{value:.2f}".rstrip("0").rstrip(".") if unit == "s" else f"{value:.0f}"
     return f"{text} {unit}".strip()
 
 
-def markdown(results: Sequence[Result], claims: str) -> str:
+def markdown(results: Sequence[Result], description: str) -> str:
     """Two tables: a line for each scenario, then each figure beside its limit and aim."""
-    lines = [f"World: {claims}.", "", *overview(results), ""]
+    lines = [f"World: {description}.", "", *overview(results), ""]
     lines += ["| situation | figure | measured | limit | aim |", "| --- | --- | --- | --- | --- |"]
     lines += [
         f"| {row.situation} | {row.what} | {row.measured} | {row.limit} | {row.aim} |"
@@ -117,11 +117,11 @@ def plots(result: Result) -> list[Plot]:
     return made
 
 
-def save(results: Sequence[Result], folder: Path, claims: str) -> None:
+def save(results: Sequence[Result], folder: Path, description: str) -> None:
     """Writes the three files into `folder`, which is made."""
     folder.mkdir(parents=True, exist_ok=True)
     at = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime())
-    facts: dict[str, Any] = {"at": at, "machine": platform.machine(), "world": claims}
+    facts: dict[str, Any] = {"at": at, "machine": platform.machine(), "world": description}
     rows = [
         {
             "name": result.name,
@@ -136,7 +136,7 @@ def save(results: Sequence[Result], folder: Path, claims: str) -> None:
         for result in results
     ]
     (folder / "results.json").write_text(json.dumps(facts | {"results": rows}, indent=1) + "\n")
-    (folder / "table.md").write_text(markdown(results, claims))
+    (folder / "table.md").write_text(markdown(results, description))
     loader = PackageLoader("chaos")
     pages = Environment(loader=loader, autoescape=True, undefined=StrictUndefined)
     sections = [

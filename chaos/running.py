@@ -16,13 +16,13 @@ from chaos.lab import LabError
 from chaos.wire import Credentials
 from chaos.world import descendants
 
-PERMIT = "chaos.json"  # in the directory of a `holdfast dev --allow-chaos`
-HELD = "held"  # in a node's directory: it is not started again while this file is there
+PERMIT_FILE = "chaos.json"  # in the directory of a `holdfast dev --allow-chaos`
+HOLD_FILE = "held"  # in a node's directory: it is not started again while this file is there
 LABEL = "holdfast.allow-chaos"
-COMPOSE_S = 60.0
+DOCKER_TIMEOUT_S = 60.0
 
 
-class Running:
+class RunningCluster:
     """What both have in common: nodes on ports of this machine, clients beside them."""
 
     nodes = range(1, 5)
@@ -37,10 +37,10 @@ class Running:
         return subprocess.Popen(argv, **kwargs)
 
 
-class RunningDev(Running):
+class RunningDevCluster(RunningCluster):
     """Nodes of a `holdfast dev`, which starts them again when they die."""
 
-    claims = "a running `holdfast dev`: killed and stopped processes"
+    description = "a running `holdfast dev`: killed and stopped processes"
 
     def __init__(self, directory: Path) -> None:
         super().__init__()
@@ -49,7 +49,7 @@ class RunningDev(Running):
     def up(self) -> None:
         """Reads the permit; LabError where there is none."""
         try:
-            permit = json.loads((self.directory / PERMIT).read_text())
+            permit = json.loads((self.directory / PERMIT_FILE).read_text())
         except (OSError, ValueError):
             raise LabError(
                 f"no cluster in {self.directory} allows this: start it with `holdfast dev --allow-chaos`"
@@ -102,7 +102,7 @@ class RunningDev(Running):
         return bool(self.pids(node))
 
     def powered(self, node: int) -> bool:
-        return not (self._home(node) / HELD).exists()
+        return not (self._home(node) / HOLD_FILE).exists()
 
     def signal(self, node: int, number: signal.Signals) -> None:
         for pid in self.pids(node):
@@ -112,20 +112,20 @@ class RunningDev(Running):
     def poweroff(self, *nodes: int) -> float:
         """SIGKILL, and no new start until poweron()."""
         for node in nodes:
-            (self._home(node) / HELD).touch()
+            (self._home(node) / HOLD_FILE).touch()
         begun = time.monotonic()
         for node in nodes:
             self.signal(node, signal.SIGKILL)
         return begun
 
     def poweron(self, node: int) -> None:
-        (self._home(node) / HELD).unlink(missing_ok=True)
+        (self._home(node) / HOLD_FILE).unlink(missing_ok=True)
 
 
-class Compose(Running):
+class ComposeCluster(RunningCluster):
     """The containers of docker-compose.yml, through the `docker` client."""
 
-    claims = "Docker Compose: killed and paused containers"
+    description = "Docker Compose: killed and paused containers"
 
     def __init__(self) -> None:
         super().__init__()
@@ -134,12 +134,14 @@ class Compose(Running):
     def _docker(self, *argv: str) -> str:
         try:
             done = subprocess.run(
-                ["docker", *argv], capture_output=True, text=True, timeout=COMPOSE_S
+                ["docker", *argv], capture_output=True, text=True, timeout=DOCKER_TIMEOUT_S
             )
         except FileNotFoundError:
             raise LabError("the `docker` command is missing") from None
         except subprocess.TimeoutExpired:
-            raise LabError(f"docker {argv[0]} did not end within {COMPOSE_S:.0f} s") from None
+            raise LabError(
+                f"docker {argv[0]} did not end within {DOCKER_TIMEOUT_S:.0f} s"
+            ) from None
         if done.returncode:
             raise LabError(f"docker {' '.join(argv)}: {done.stderr.strip()}")
         return done.stdout

@@ -29,7 +29,7 @@ from typing import Any
 import msgspec
 
 from chaos.faults import DRIVE_FAULTS, FAULTS, NODE_FAULTS, Fault, Kind
-from chaos.figures import FIGURES
+from chaos.figures import MEASUREMENTS
 
 SHIPPED = Path(__file__).with_name("scenarios")
 MAX_BYTES = 64 * 1024
@@ -37,7 +37,7 @@ MAX_SECONDS = 3600
 NODES, DRIVES = 4, 4  # of the clusters that the worlds start
 
 
-class WrongScenario(ValueError):
+class InvalidScenario(ValueError):
     """What is wrong with a scenario, one sentence each."""
 
     def __init__(self, name: str, problems: list[str]) -> None:
@@ -97,19 +97,19 @@ def shipped() -> list[str]:
 
 
 def find(name: str) -> Path:
-    """The file of a shipped scenario's name, or of a path; WrongScenario when there is none."""
+    """The file of a shipped scenario's name, or of a path; InvalidScenario when there is none."""
     path = SHIPPED / f"{name}.toml" if name in shipped() else Path(name)
     if path.is_file():
         return path
     near = difflib.get_close_matches(name, shipped(), n=1, cutoff=0.4)
     hint = f"did you mean {near[0]}? " if near else ""
-    raise WrongScenario(
+    raise InvalidScenario(
         name, [f"there is no such file or scenario; {hint}`holdfast chaos list` shows all"]
     )
 
 
 def read(name: str, decode: Callable[[bytes], str] = bytes.decode) -> Scenario:
-    """A checked scenario; WrongScenario names every problem. `decode` makes text of a file that somebody saved."""
+    """A checked scenario; InvalidScenario names every problem. `decode` makes text of a file that somebody saved."""
     path = find(name)
     try:
         with path.open("rb") as file:
@@ -118,15 +118,15 @@ def read(name: str, decode: Callable[[bytes], str] = bytes.decode) -> Scenario:
             raise ValueError("it is too large")
         made = msgspec.convert(tomllib.loads(decode(data)), Scenario)
     except msgspec.ValidationError as error:
-        raise WrongScenario(name, [_in_words(str(error))]) from None
+        raise InvalidScenario(name, [_explain(str(error))]) from None
     except (OSError, ValueError) as error:
-        raise WrongScenario(name, [f"it cannot be read: {error}"]) from None
-    if problems := [*_of_times(made), *_of_faults(made), *_of_figures(made)]:
-        raise WrongScenario(name, problems)
+        raise InvalidScenario(name, [f"it cannot be read: {error}"]) from None
+    if problems := [*_check_times(made), *_check_faults(made), *_check_measurements(made)]:
+        raise InvalidScenario(name, problems)
     return made
 
 
-def _in_words(text: str) -> str:
+def _explain(text: str) -> str:
     """msgspec's message with the place in front: "fault.kind: invalid value 'x'"."""
     said, _, place = text.partition(" - at `$")
     place = place.rstrip("`").replace("[...]", "").strip(".") or "the file"
@@ -143,7 +143,7 @@ def _in_words(text: str) -> str:
     return f"{place}: {said[:1].lower()}{said[1:]}"
 
 
-def _of_times(scenario: Scenario) -> list[str]:
+def _check_times(scenario: Scenario) -> list[str]:
     problems = []
     if not 1 <= scenario.seconds <= MAX_SECONDS:
         problems.append(f"seconds: use 1 to {MAX_SECONDS}")
@@ -159,7 +159,7 @@ def _of_times(scenario: Scenario) -> list[str]:
     return problems
 
 
-def _of_faults(scenario: Scenario) -> list[str]:
+def _check_faults(scenario: Scenario) -> list[str]:
     problems = []
     for number, fault in enumerate(scenario.fault, 1):
         name = f"fault {number} ({fault.kind})"
@@ -181,11 +181,11 @@ def _of_faults(scenario: Scenario) -> list[str]:
     return problems
 
 
-def _of_figures(scenario: Scenario) -> list[str]:
+def _check_measurements(scenario: Scenario) -> list[str]:
     named = [("limits", name) for name in scenario.limits] + [("aims", n) for n in scenario.aims]
-    known = ", ".join(FIGURES)
+    known = ", ".join(MEASUREMENTS)
     return [
         f"{where}: {name!r} is no figure; there are {known}"
         for where, name in named
-        if name not in FIGURES
+        if name not in MEASUREMENTS
     ]

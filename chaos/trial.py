@@ -12,17 +12,17 @@ from functools import partial
 from typing import Any
 
 from chaos.cluster import BUCKET, REPAIR_S, START_S, Cluster, finish
-from chaos.faults import SILENT
-from chaos.figures import ALWAYS, FIGURES, of_operations
+from chaos.faults import UNREACHABLE_FAULTS
+from chaos.figures import MANDATORY_LIMITS, MEASUREMENTS, measure_operations
 from chaos.lab import LabError
-from chaos.nemesis import Nemesis
+from chaos.nemesis import FaultInjector
 from chaos.observer import CLOSED, wait_for
 from chaos.scenario import Load, Scenario, Upload
-from chaos.watch import Margin, Watch
+from chaos.watch import ClusterMonitor, Tolerance
 from chaos.world import root_s3
 
 HEADER = "   s     ops   p99 ms  errors  margin"
-Say = Callable[[str], None]
+Printer = Callable[[str], None]
 
 
 @dataclass(slots=True, kw_only=True)
@@ -42,22 +42,22 @@ class Result:
         return not self.problems
 
 
-class Trial:
+class ScenarioRunner:
     """One run; `say` takes the lines that people read meanwhile."""
 
-    def __init__(self, cluster: Cluster, name: str, scenario: Scenario, say: Say) -> None:
+    def __init__(self, cluster: Cluster, name: str, scenario: Scenario, say: Printer) -> None:
         self.cluster, self.scenario, self.say = cluster, scenario, say
         self.result = Result(name=name, scenario=scenario)
         self.journal = f"{name}-{time.monotonic_ns():x}"
-        self.nemesis = Nemesis(cluster.world, scenario.fault)
-        self.watch = Watch(cluster.world, scenario.survivors)
+        self.nemesis = FaultInjector(cluster.world, scenario.fault)
+        self.watch = ClusterMonitor(cluster.world, scenario.survivors)
         self.back: threading.Thread = threading.Thread(target=self._come_back, daemon=True)
         self.told = 0
         self.began = 0.0
 
     def run(self) -> Result:
         """Raises OSError or LabError when the cluster is not whole before, or a fault cannot be done."""
-        self.cluster.whole()
+        self.cluster.wait_until_healthy()
         with root_s3(self.cluster.world, self.cluster.world.nodes[0]) as s3:
             if s3.call("PUT", f"/{BUCKET}").status not in (200, 409):
                 raise LabError(f"the bucket {BUCKET} cannot be made")
@@ -121,7 +121,7 @@ class Trial:
     def _note_load(self, figures: dict[str, Any]) -> None:
         begin, end = figures["begin"], figures["end"]
         spans = self.nemesis.spans(end)
-        self.result.figures |= of_operations(figures["operations"], begin, end, spans)
+        self.result.figures |= measure_operations(figures["operations"], begin, end, spans)
         self.result.failures = figures["failures"]
         self.result.figures["lost"] = float(len(figures["wrong"]))
         self.result.problems += figures["wrong"][:5]
@@ -162,7 +162,7 @@ class Trial:
     # -- what people read
 
     def _tell(self, row: dict[str, Any]) -> None:
-        margin = _shown(self.watch.margins[-1:])
+        margin = _format_tolerance(self.watch.margins[-1:])
         line = f"{row['s']:>4} {row['ok']:>7} {row['p99_ms']:>8.1f} {row['failed']:>7}  {margin:>6}"
         self.say("  ".join([line, *self._news()]))
 
@@ -186,7 +186,9 @@ class Trial:
 
     def _note_watch(self) -> None:
         figures, watch = self.result.figures, self.watch
-        silent = [done for done in self.nemesis.done.values() if done.fault.kind in SILENT]
+        silent = [
+            done for done in self.nemesis.done.values() if done.fault.kind in UNREACHABLE_FAULTS
+        ]
         detected_s = watch.detected_s(silent) if silent and self.scenario.survivors else None
         if detected_s is not None:
             figures["detected_s"] = detected_s
@@ -211,7 +213,7 @@ class Trial:
         ended = time.monotonic()
         self.back.join(2 * START_S)
         if self.scenario.load or self.scenario.upload:
-            whole = self.cluster.census_is_whole
+            whole = self.cluster.fully_redundant
             wait_for("every object has all its shards", whole, REPAIR_S, 0.5)
             self.result.figures["repaired_s"] = time.monotonic() - ended
 
@@ -226,8 +228,8 @@ class Trial:
         self.result.problems += [*back["wrong"], *back["failures"]][:5]
 
     def _judge(self) -> None:
-        for name, limit in (ALWAYS | self.scenario.limits).items():
-            value, meaning = self.result.figures.get(name), FIGURES[name]
+        for name, limit in (MANDATORY_LIMITS | self.scenario.limits).items():
+            value, meaning = self.result.figures.get(name), MEASUREMENTS[name]
             if value is None:
                 self.result.problems.append(f"{meaning.what}: could not be measured ({name})")
             elif value > limit:
@@ -237,7 +239,7 @@ class Trial:
                 )
 
 
-def _shown(margins: list[Margin]) -> str:
+def _format_tolerance(margins: list[Tolerance]) -> str:
     """Reads, or what is refused."""
     if not margins:
         return "?"

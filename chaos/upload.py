@@ -21,7 +21,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from chaos.wire import S3, Credentials, Unexpected, WireError, endpoint
+from chaos.wire import S3, Credentials, UnexpectedResponse, WireError, endpoint
 
 MIB = 1 << 20
 
@@ -68,7 +68,7 @@ class Upload:
 
     def s3(self) -> S3:
         timeout_s = self.args.timeout
-        return S3(endpoint(self.args.endpoint), Credentials.of_environment(), timeout_s=timeout_s)
+        return S3(endpoint(self.args.endpoint), Credentials.from_environment(), timeout_s=timeout_s)
 
     def streamed(self) -> str:
         """One PUT; returns its ETag."""
@@ -98,7 +98,7 @@ class Upload:
             started = s3.expect("POST", self.path, [("uploads", "")])
             found = re.search(rb"<UploadId>([^<]+)</UploadId>", started.body)
             if not found:
-                raise Unexpected(f"no upload id in {started.body!r}")
+                raise UnexpectedResponse(f"no upload id in {started.body!r}")
             upload_id = found[1].decode()
             starts = list(range(0, self.args.size_mb, self.args.part_mb))
             queue = list(enumerate(starts, 1))[::-1]

@@ -7,16 +7,16 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from chaos.nemesis import Done
+from chaos.nemesis import InjectedFault
 from chaos.observer import OPEN, Observer, samples
 from chaos.wire import WireError
-from chaos.world import World
+from chaos.world import ClusterEnvironment
 
-STEP_S = 0.2
-ASK_S = 0.7
+METRICS_INTERVAL_S = 0.2
+CONSOLE_INTERVAL_S = 0.7
 
 
-class Margin(NamedTuple):
+class Tolerance(NamedTuple):
     """Drives that may still be lost until reads, and writes, are refused; the least of all sets and witnesses."""
 
     at: float
@@ -24,12 +24,12 @@ class Margin(NamedTuple):
     writes: int
 
 
-class Watch:
+class ClusterMonitor:
     """Threads that ask the nodes of `witnesses` from `start` to `stop`."""
 
-    def __init__(self, world: World, witnesses: Sequence[int]) -> None:
+    def __init__(self, world: ClusterEnvironment, witnesses: Sequence[int]) -> None:
         self._world, self._witnesses = world, witnesses
-        self.margins: list[Margin] = []
+        self.margins: list[Tolerance] = []
         self.console_s: list[float] = []
         self.login_s: list[float] = []
         # (witness, peer's name): when all breakers towards it became open, each time
@@ -50,7 +50,7 @@ class Watch:
         for thread in self._threads:
             thread.join(30)
 
-    def detected_s(self, faults: Iterable[Done]) -> float | None:
+    def detected_s(self, faults: Iterable[InjectedFault]) -> float | None:
         """Seconds from a silent fault until every witness had opened its breakers; None: not all did."""
         slowest = 0.0
         for done in faults:
@@ -64,12 +64,12 @@ class Watch:
         return slowest or None
 
     def _look(self) -> None:
-        see = Observer(self._world)
-        while not self._closed.wait(STEP_S):
+        observer = Observer(self._world)
+        while not self._closed.wait(METRICS_INTERVAL_S):
             tolerances: dict[str, list[float]] = {"read": [], "write": []}
             for node in self._witnesses:
                 try:
-                    text = see.metrics(node)
+                    text = observer.metrics(node)
                 except OSError:
                     continue
                 for kind, found in tolerances.items():
@@ -77,7 +77,7 @@ class Watch:
                 self._note_breakers(node, text)
             if tolerances["read"] and tolerances["write"]:
                 reads, writes = (int(min(found)) for found in tolerances.values())
-                self.margins.append(Margin(time.monotonic(), reads, writes))
+                self.margins.append(Tolerance(time.monotonic(), reads, writes))
 
     def _note_breakers(self, node: int, text: str) -> None:
         states: dict[str, set[float]] = {}
@@ -92,12 +92,12 @@ class Watch:
                 self._opened.setdefault((node, peer), []).append(time.monotonic())
 
     def _ask(self, node: int) -> None:
-        see = Observer(self._world)
+        observer = Observer(self._world)
         questions: list[tuple[Callable[[], object], list[float]]] = [
-            (lambda: see.api(node, "/api/cluster", 10), self.console_s),
-            (lambda: see.login(node, 10), self.login_s),
+            (lambda: observer.api(node, "/api/cluster", 10), self.console_s),
+            (lambda: observer.login(node, 10), self.login_s),
         ]
-        while not self._closed.wait(ASK_S):
+        while not self._closed.wait(CONSOLE_INTERVAL_S):
             for question, took_s in questions:
                 begun = time.monotonic()
                 try:

@@ -18,14 +18,14 @@ from typing import Any
 
 Query = Iterable[tuple[str, str]]
 Network = Callable[[], AbstractContextManager[Any]]  # where the socket is made (a namespace)
-STALE_S = 2.0  # an idle connection is not reused after this: the server may be closing it
+MAX_IDLE_S = 2.0  # an idle connection is not reused after this: the server may be closing it
 
 
 class WireError(OSError):
     """No complete answer: the outcome of the request is unknown."""
 
 
-class Unexpected(OSError):
+class UnexpectedResponse(OSError):
     """A complete answer, but not the one that was needed."""
 
 
@@ -53,7 +53,7 @@ class Connection:
             self._sock = None
 
     def _connected(self, deadline: float) -> socket.socket:
-        if self._sock is not None and time.monotonic() - self._used_at > STALE_S:
+        if self._sock is not None and time.monotonic() - self._used_at > MAX_IDLE_S:
             self.close()
         if self._sock is None:
             wait_s = max(0.01, deadline - time.monotonic())
@@ -194,7 +194,7 @@ class Credentials:
     region: str = "us-east-1"
 
     @staticmethod
-    def of_environment() -> Credentials:
+    def from_environment() -> Credentials:
         """From AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, as every S3 client reads them."""
         return Credentials(
             access_key=os.environ["AWS_ACCESS_KEY_ID"],
@@ -285,7 +285,7 @@ class S3:
         """A call that must succeed; Unexpected shows the server's answer."""
         answer = self.call(method, path, query, body)
         if answer.status != ok:
-            raise Unexpected(f"{method} {path}: {answer.status} {answer.body[:500]!r}")
+            raise UnexpectedResponse(f"{method} {path}: {answer.status} {answer.body[:500]!r}")
         return answer
 
 

@@ -1,7 +1,7 @@
 """The worlds a cluster test runs in: the laboratory, or loopback where there is no root.
 
 Both start the same four node processes with four drives each, cut their power and bring it back.
-What the loopback world cannot do is said in its `claims`, which every report prints.
+What the loopback world cannot do is said in its `description`, which every report prints.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
-from chaos.lab import Lab, LabError, missing, wait_until
+from chaos.lab import Lab, LabError, missing_requirement, wait_until
 from chaos.lab.system import start_time
 from chaos.proxy import Proxy
 from chaos.wire import S3, Connection, Credentials
@@ -43,10 +43,10 @@ SETTINGS = {
 }
 
 
-class World(Protocol):
+class ClusterEnvironment(Protocol):
     """A cluster whose nodes, numbered from 1, can lose power."""
 
-    claims: str
+    description: str
 
     @property
     def nodes(self) -> Sequence[int]:
@@ -103,11 +103,11 @@ class World(Protocol):
         ...
 
 
-class LabWorld:
+class LabEnvironment:
     """Network namespaces, real ext4 drives, silent cuts, lost page caches."""
 
     nodes, credentials = NODES, ROOT_USER
-    claims = "laboratory: silent cut, page cache and uncommitted journal lost"
+    description = "laboratory: silent cut, page cache and uncommitted journal lost"
 
     def __init__(
         self,
@@ -120,7 +120,7 @@ class LabWorld:
         path = self.lab.drives.path
         at = {node: f"{site}=" for node, site in (sites or {}).items()}
         volumes = [f"{at.get(n, '')}node{n}:{PEER_PORT}{path(n, d)}" for n in NODES for d in DRIVES]
-        self.lab.book.state.env = {
+        self.lab.context.state.env = {
             **SETTINGS,
             "HOLDFAST_VOLUMES": " ".join(volumes),
             "HOLDFAST_NODE": f"{{name}}:{PEER_PORT}",
@@ -149,7 +149,7 @@ class LabWorld:
         return f"node{node}:{PEER_PORT}"
 
     def powered(self, node: int) -> bool:
-        return self.lab.book.powered(node)
+        return self.lab.context.powered(node)
 
     def poweroff(self, *nodes: int) -> float:
         return self.lab.poweroff(*nodes)
@@ -238,14 +238,14 @@ def free_port() -> int:
     raise LabError("no free ports on loopback")
 
 
-class LoopbackWorld:
+class LoopbackEnvironment:
     """A fault proxy in front of every port and plain directories: no root needed.
 
     HOLDFAST_VOLUMES names each node by its peer port's proxy, so peers meet the proxy too.
     """
 
     nodes, credentials = NODES, ROOT_USER
-    claims = "loopback proxy: silent cut, but no page cache is lost and no host is rebooted"
+    description = "loopback proxy: silent cut, but no page cache is lost and no host is rebooted"
 
     def __init__(
         self, command: list[str] | None = None, extra_env: dict[str, str] | None = None
@@ -373,20 +373,20 @@ class LoopbackWorld:
         return child
 
 
-def choose(name: str = LAB_NAME) -> tuple[World, str]:
+def choose_environment(name: str = LAB_NAME) -> tuple[ClusterEnvironment, str]:
     """The best world this machine allows, and why; TEST_WORLD=loopback asks for the lesser."""
-    reason = "asked for" if os.environ.get("TEST_WORLD") == "loopback" else missing()
+    reason = "asked for" if os.environ.get("TEST_WORLD") == "loopback" else missing_requirement()
     if reason is None:
-        return LabWorld(name), LabWorld.claims
+        return LabEnvironment(name), LabEnvironment.description
     if os.environ.get("TEST_WORLD") == "lab":
         raise LabError(f"TEST_WORLD=lab, but {reason}")
-    return LoopbackWorld(), f"{LoopbackWorld.claims} ({reason})"
+    return LoopbackEnvironment(), f"{LoopbackEnvironment.description} ({reason})"
 
 
-def connect(world: World, address: tuple[str, int], timeout_s: float) -> Connection:
+def connect(world: ClusterEnvironment, address: tuple[str, int], timeout_s: float) -> Connection:
     return Connection(*address, timeout_s=timeout_s, network=world.network)
 
 
-def root_s3(world: World, node: int, timeout_s: float = 15.0) -> S3:
+def root_s3(world: ClusterEnvironment, node: int, timeout_s: float = 15.0) -> S3:
     """An S3 client with the root's credentials on one node."""
     return S3(world.s3(node), world.credentials, timeout_s=timeout_s, network=world.network)

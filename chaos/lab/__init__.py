@@ -28,7 +28,7 @@ By hand: `python -m chaos.lab --help`.
 
 from __future__ import annotations
 
-from .lab import Lab, missing
+from .lab import Lab, missing_requirement
 from .system import LabError, wait_until
 
-__all__ = ["Lab", "LabError", "missing", "wait_until"]
+__all__ = ["Lab", "LabError", "missing_requirement", "wait_until"]

@@ -131,7 +131,7 @@ def main(argv: list[str]) -> int:
         case "status":
             print(json.dumps(lab.status(), indent=1))
         case "exec":
-            full = ["ip", "netns", "exec", lab.book.ns(args.host), *command]
+            full = ["ip", "netns", "exec", lab.context.ns(args.host), *command]
             return subprocess.call(full)
         case "logs":
             sys.stdout.write(lab.log_path(args.host).read_text(errors="replace"))

@@ -57,12 +57,12 @@ class State:
     generation: dict[str, int] = dataclasses.field(default_factory=dict)
 
 
-class HasBook(Protocol):
+class HasContext(Protocol):
     @property
-    def book(self) -> Book: ...
+    def context(self) -> LabContext: ...
 
 
-S = TypeVar("S", bound=HasBook)
+S = TypeVar("S", bound=HasContext)
 
 
 def operation(method: Callable[Concatenate[S, P], R]) -> Callable[Concatenate[S, P], R]:
@@ -70,16 +70,16 @@ def operation(method: Callable[Concatenate[S, P], R]) -> Callable[Concatenate[S,
 
     @functools.wraps(method)
     def wrapper(self: S, /, *args: P.args, **kwargs: P.kwargs) -> R:
-        with self.book.locked():
+        with self.context.locked():
             try:
                 return method(self, *args, **kwargs)
             finally:
-                self.book.save()
+                self.context.save()
 
     return wrapper
 
 
-class Book:
+class LabContext:
     """One lab's folder and state, shared by the fabric, the drives and the power switch."""
 
     def __init__(self, name: str, state: State) -> None:

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from .book import Book, operation
+from .book import LabContext, operation
 from .system import LabError, sh, wait_until
 
 EXT4_IOC_SHUTDOWN = 0x8004587D  # _IOR('X', 125, __u32)
@@ -25,12 +25,12 @@ FIBMAP, FIGETBSZ = 1, 2
 class Drives:
     """Drives of one lab, numbered from 1 per node; faults are injected below the file system."""
 
-    def __init__(self, book: Book) -> None:
-        self.book = book
+    def __init__(self, context: LabContext) -> None:
+        self.context = context
 
     def path(self, node: int, drive: int) -> Path:
         """Where the node finds that drive."""
-        return self.book.dir / "disks" / f"node{node}" / f"disk{drive}"
+        return self.context.dir / "disks" / f"node{node}" / f"disk{drive}"
 
     def _key(self, node: int, drive: int) -> str:
         return f"{node}.{drive}"
@@ -38,7 +38,7 @@ class Drives:
     def _ask(self, node: int, **ask: Any) -> dict[str, Any]:
         with socket.socket(socket.AF_UNIX) as sock:
             sock.settimeout(10)
-            sock.connect(str(self.book.dir / "run" / f"vdisk{node}"))
+            sock.connect(str(self.context.dir / "run" / f"vdisk{node}"))
             sock.sendall(json.dumps(ask).encode() + b"\n")
             answer: dict[str, Any] = json.loads(sock.makefile().readline())
         if "error" in answer:
@@ -46,28 +46,28 @@ class Drives:
         return answer
 
     def _fuse_dir(self, node: int, drive: int) -> Path:
-        generation = self.book.state.generation.get(self._key(node, drive), 0)
-        return self.book.dir / "fuse" / f"node{node}-disk{drive}-{generation}"
+        generation = self.context.state.generation.get(self._key(node, drive), 0)
+        return self.context.dir / "fuse" / f"node{node}-disk{drive}-{generation}"
 
     def _image(self, node: int, drive: int) -> Path:
-        return self.book.dir / "images" / (self._fuse_dir(node, drive).name + ".img")
+        return self.context.dir / "images" / (self._fuse_dir(node, drive).name + ".img")
 
     # -- life of a drive
 
     def make_all(self, node: int) -> None:
-        if not self.book.state.drives:
+        if not self.context.state.drives:
             return
-        address = self.book.dir / "run" / f"vdisk{node}"
-        self.book.helper(f"vdisk{node}", "vdisk.py", [str(address)])
+        address = self.context.dir / "run" / f"vdisk{node}"
+        self.context.helper(f"vdisk{node}", "vdisk.py", [str(address)])
         wait_until(address.exists, 10, "the drive server to start")
-        for drive in self.book.drives:
+        for drive in self.context.drives:
             self._make(node, drive)
 
     def _make(self, node: int, drive: int) -> None:
-        blank = self.book.dir / "images" / "blank.img"
+        blank = self.context.dir / "images" / "blank.img"
         if not blank.exists():
             with open(blank, "wb") as image:
-                image.truncate(self.book.state.drive_mb << 20)
+                image.truncate(self.context.state.drive_mb << 20)
             options = ["-m", "0", "-J", "size=4", "-E", "nodiscard,lazy_itable_init=1"]
             sh("mkfs.ext4", "-q", "-F", *options, str(blank))
         image_path = str(self._image(node, drive))
@@ -90,19 +90,19 @@ class Drives:
             except LabError:
                 sh("e2fsck", "-p", loop, check=False)
                 sh("mount", "-o", "noatime,errors=remount-ro", loop, path)
-            self.book.state.loops[key] = loop
+            self.context.state.loops[key] = loop
         except LabError:  # the bare mount point must not become part of another drive
             if loop:
                 sh("losetup", "-d", loop, check=False)
             sh("mount", "-t", "tmpfs", "-o", "ro,size=4k", "lab-dead-drive", path)
-            self.book.mark(node, f"drive {drive} could not be mounted")
+            self.context.mark(node, f"drive {drive} could not be mounted")
 
     def lose_page_cache(self, node: int, drive: int) -> None:
         """Nothing more reaches the drive, and what only the page cache holds is gone.
 
         The device goes first: a hung drive would block the ioctl (it writes a superblock).
         """
-        self.book.state.faults.get(self._key(node, drive), {}).pop("hang", None)
+        self.context.state.faults.get(self._key(node, drive), {}).pop("hang", None)
         fuse = str(self._fuse_dir(node, drive))
         self._ask(node, do="faults", mountpoint=fuse, faults={"fail": "all"})
         with contextlib.suppress(OSError):
@@ -114,7 +114,7 @@ class Drives:
 
     def unmount(self, node: int, drive: int) -> None:
         sh("umount", "-l", str(self.path(node, drive)))
-        loop = self.book.state.loops.pop(self._key(node, drive), None)
+        loop = self.context.state.loops.pop(self._key(node, drive), None)
         if loop:
             sh("losetup", "-d", loop, check=False)
             backing = Path("/sys/block") / Path(loop).name / "loop" / "backing_file"
@@ -124,16 +124,16 @@ class Drives:
 
     def _send_faults(self, node: int, drive: int) -> None:
         fuse = str(self._fuse_dir(node, drive))
-        faults = self.book.state.faults.get(self._key(node, drive), {})
+        faults = self.context.state.faults.get(self._key(node, drive), {})
         self._ask(node, do="faults", mountpoint=fuse, faults=faults)
 
     def _fault(self, node: int, drive: int, **faults: Any) -> None:
-        if node not in self.book.nodes or drive not in self.book.drives:
+        if node not in self.context.nodes or drive not in self.context.drives:
             raise LabError(f"there is no drive {drive} on node {node}")
-        known = self.book.state.faults.setdefault(self._key(node, drive), {})
+        known = self.context.state.faults.setdefault(self._key(node, drive), {})
         known.update(faults)
         self._send_faults(node, drive)
-        self.book.mark(node, f"drive {drive} faults {known}")
+        self.context.mark(node, f"drive {drive} faults {known}")
 
     def _files(self, node: int, drive: int) -> Iterator[str]:
         for folder, _, names in os.walk(self.path(node, drive)):
@@ -160,7 +160,7 @@ class Drives:
     def fail_writes(self, node: int, drive: int, count: int = 1) -> None:
         """EIO for the next block writes, so many; then the drive is well again."""
         self._fault(node, drive, fail_writes=count)
-        self.book.state.faults[self._key(node, drive)].pop("fail_writes")
+        self.context.state.faults[self._key(node, drive)].pop("fail_writes")
 
     @operation
     def slow(self, node: int, drive: int, ms: float = 0, mb_per_s: float = 0) -> None:
@@ -182,10 +182,10 @@ class Drives:
     @operation
     def ok(self, node: int, drive: int) -> None:
         """Clear all faults; a file system that has shut itself down is mounted anew."""
-        had = self.book.state.faults.pop(self._key(node, drive), {})
+        had = self.context.state.faults.pop(self._key(node, drive), {})
         self._send_faults(node, drive)
-        self.book.mark(node, f"drive {drive} ok")
-        if not self.book.powered(node):
+        self.context.mark(node, f"drive {drive} ok")
+        if not self.context.powered(node):
             return
         if had.get("fail") or had.get("readonly") or self._has_shut_down(node, drive):
             self.unmount(node, drive)
@@ -208,7 +208,7 @@ class Drives:
         sh("mount", "-o", "remount,ro", str(path), check=False)
         if os.statvfs(path).f_flag & os.ST_RDONLY == 0:  # busy: writers exist
             with contextlib.suppress(OSError):
-                loop = Path(self.book.state.loops[self._key(node, drive)]).name
+                loop = Path(self.context.state.loops[self._key(node, drive)]).name
                 Path(f"/sys/fs/ext4/{loop}/trigger_fs_error").write_text("lab")
         self._fault(node, drive, readonly=True)  # so that ok() mounts it anew
 
@@ -230,14 +230,14 @@ class Drives:
                         raise
                     step >>= 1
             os.fsync(handle.fileno())
-        self.book.mark(node, f"drive {drive} full")
+        self.context.mark(node, f"drive {drive} full")
         return filler.stat().st_size
 
     @operation
     def free(self, node: int, drive: int) -> None:
         """Undo full()."""
         (self.path(node, drive) / ".lab-filler").unlink(missing_ok=True)
-        self.book.mark(node, f"drive {drive} free")
+        self.context.mark(node, f"drive {drive} free")
 
     @operation
     def wipe(self, node: int, drive: int) -> None:
@@ -249,22 +249,22 @@ class Drives:
                 shutil.rmtree(entry.path)
             else:
                 os.unlink(entry.path)
-        self.book.mark(node, f"drive {drive} wiped")
+        self.context.mark(node, f"drive {drive} wiped")
 
     @operation
     def replace(self, node: int, drive: int) -> None:
         """Hot swap: files open on the old drive fail, the path shows a new empty drive."""
         key = self._key(node, drive)
-        if self.book.powered(node):
+        if self.context.powered(node):
             self.lose_page_cache(node, drive)
             sh("umount", "-l", str(self.path(node, drive)))
-            sh("losetup", "-d", self.book.state.loops.pop(key, ""), check=False)
-        self.book.state.faults.pop(key, None)
-        self.book.state.generation[key] = self.book.state.generation.get(key, 0) + 1
+            sh("losetup", "-d", self.context.state.loops.pop(key, ""), check=False)
+        self.context.state.faults.pop(key, None)
+        self.context.state.generation[key] = self.context.state.generation.get(key, 0) + 1
         self._make(node, drive)
-        if self.book.powered(node):
+        if self.context.powered(node):
             self.mount(node, drive)
-        self.book.mark(node, f"drive {drive} replaced")
+        self.context.mark(node, f"drive {drive} replaced")
 
     def _file(self, node: int, drive: int, name: str) -> Path:
         root = self.path(node, drive).resolve()
@@ -303,7 +303,7 @@ class Drives:
             ]
             bad = [[p * block, (p + 1) * block] for p in places if p]
             os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
-        known = self.book.state.faults.get(self._key(node, drive), {}).get("bad", [])
+        known = self.context.state.faults.get(self._key(node, drive), {}).get("bad", [])
         self._fault(node, drive, bad=known + bad)
 
     def stats(self, node: int, drive: int) -> dict[str, int]:

@@ -13,7 +13,7 @@ import signal
 import subprocess
 from pathlib import Path
 
-from .book import Book, operation
+from .book import LabContext, operation
 from .system import LabError, in_netns, ip_batch, sh
 
 
@@ -31,11 +31,11 @@ def _port(host: int | str) -> str:
 class Fabric:
     """Hosts and wires of one lab; hosts are node numbers from 1 and "client"."""
 
-    def __init__(self, book: Book) -> None:
-        self.book = book
+    def __init__(self, context: LabContext) -> None:
+        self.context = context
 
     def build(self) -> None:
-        fabric = self.book.ns("fabric")
+        fabric = self.context.ns("fabric")
         sh("ip", "netns", "add", fabric)
         _no_ipv6(fabric)
         bridge = "link add br0 type bridge forward_delay 0 mcast_snooping 0"
@@ -45,62 +45,62 @@ class Fabric:
 
     def add_host(self, host: int | str) -> None:
         """A namespace with an empty network stack, wired to the bridge, MAC and IP fixed."""
-        book, netns, port = self.book, self.book.ns(host), _port(host)
-        slow = book.state.slow.pop(str(host), None)  # its relay went with the power
+        context, netns, port = self.context, self.context.ns(host), _port(host)
+        slow = context.state.slow.pop(str(host), None)  # its relay went with the power
         number = 100 if host == "client" else 10 + int(host)
         etc = Path("/etc/netns") / netns
         etc.mkdir(parents=True, exist_ok=True)
-        names = [("127.0.0.1", "localhost"), (book.ip("client"), "client")]
-        names += [(book.ip(n), f"node{n}") for n in book.nodes]
+        names = [("127.0.0.1", "localhost"), (context.ip("client"), "client")]
+        names += [(context.ip(n), f"node{n}") for n in context.nodes]
         (etc / "hosts").write_text("".join(f"{a} {n}\n" for a, n in names))
         (etc / "resolv.conf").write_text("options timeout:1 attempts:1\n")
         sh("ip", "netns", "add", netns)
         _no_ipv6(netns)
         mac = f"02:00:00:00:00:{number:02x}"
         ip_batch(
-            book.ns("fabric"),
+            context.ns("fabric"),
             [
                 f"link add {port} type veth peer name eth0 address {mac} netns {netns}",
                 f"link set {port} up",
             ],
         )
-        address = f"addr add {book.ip(host)}/24 dev eth0"
+        address = f"addr add {context.ip(host)}/24 dev eth0"
         ip_batch(netns, ["link set lo up", address, "link set eth0 up"])
-        if host not in book.state.unplugged:
+        if host not in context.state.unplugged:
             self.wire(host, True)
         if slow:
             self._slow(int(host), slow)
 
     def remove_host(self, node: int) -> None:
         """Orphaned sockets of a dead host must not retransmit a FIN later: the stack goes too."""
-        sh("ip", "-n", self.book.ns("fabric"), "link", "del", f"n{node}")
-        sh("ip", "netns", "del", self.book.ns(node))
+        sh("ip", "-n", self.context.ns("fabric"), "link", "del", f"n{node}")
+        sh("ip", "netns", "del", self.context.ns(node))
 
     def wire(self, host: int | str, connected: bool) -> None:
         """Join or leave the bridge.  The host's own carrier stays up: it notices nothing."""
-        port = _port(host) if str(host) not in self.book.state.slow else f"s{host}"
+        port = _port(host) if str(host) not in self.context.state.slow else f"s{host}"
         role = ["master", "br0"] if connected else ["nomaster"]
-        sh("ip", "-n", self.book.ns("fabric"), "link", "set", port, *role)
+        sh("ip", "-n", self.context.ns("fabric"), "link", "set", port, *role)
 
     @operation
     def unplug(self, node: int) -> None:
         """Cable out; processes keep running."""
-        self.book.need(node)
+        self.context.need(node)
         self.wire(node, False)
-        self.book.state.unplugged.append(node)
-        self.book.mark(node, "unplugged")
+        self.context.state.unplugged.append(node)
+        self.context.mark(node, "unplugged")
 
     @operation
     def plug(self, node: int) -> None:
-        self.book.need(node)
-        self.book.state.unplugged = [n for n in self.book.state.unplugged if n != node]
+        self.context.need(node)
+        self.context.state.unplugged = [n for n in self.context.state.unplugged if n != node]
         self.wire(node, True)
-        self.book.mark(node, "plugged")
+        self.context.mark(node, "plugged")
 
     # -- partitions
 
     def _group(self, text: str, others: set[str]) -> set[str]:
-        hosts = {str(n) for n in self.book.nodes} | {"client"}
+        hosts = {str(n) for n in self.context.nodes} | {"client"}
         if text.strip() == "*":
             return hosts - others
         group = {h.strip().removeprefix("node") for h in text.split(",") if h.strip()}
@@ -117,14 +117,14 @@ class Fabric:
         left = self._group(left_text, right_first)
         right = self._group(right_text, left)
         pairs = [[a, b] for a in sorted(left) for b in sorted(right) if a != b]
-        self.book.state.partitions += pairs
-        self.book.state.partitions += [] if sign == ">" else [[b, a] for a, b in pairs]
+        self.context.state.partitions += pairs
+        self.context.state.partitions += [] if sign == ">" else [[b, a] for a, b in pairs]
         self._apply_partitions()
 
     @operation
     def heal(self) -> None:
         """Remove all partitions."""
-        self.book.state.partitions = []
+        self.context.state.partitions = []
         self._apply_partitions()
 
     def _apply_partitions(self) -> None:
@@ -132,7 +132,8 @@ class Fabric:
             return '{ "client" }' if host == "client" else f'{{ "n{host}", "s{host}" }}'
 
         rules = [
-            f"    iifname {ports(a)} oifname {ports(b)} drop" for a, b in self.book.state.partitions
+            f"    iifname {ports(a)} oifname {ports(b)} drop"
+            for a, b in self.context.state.partitions
         ]
         lines = [
             "add table bridge lab",
@@ -145,7 +146,7 @@ class Fabric:
             "}",
             "",
         ]
-        fabric = self.book.ns("fabric")
+        fabric = self.context.ns("fabric")
         sh("ip", "netns", "exec", fabric, "nft", "-f", "-", stdin="\n".join(lines))
 
     # -- slow wires
@@ -155,19 +156,19 @@ class Fabric:
         self, node: int, delay: float = 0, jitter: float = 0, loss: float = 0, rate: float = 0
     ) -> None:
         """Milliseconds, milliseconds, per cent, Mbit/s (0 = unlimited); for each direction."""
-        self.book.need(node)
+        self.context.need(node)
         self._slow(node, {"delay": delay, "jitter": jitter, "loss": loss, "rate": rate})
-        self.book.mark(node, f"slow link {self.book.state.slow[str(node)]}")
+        self.context.mark(node, f"slow link {self.context.state.slow[str(node)]}")
 
     def _slow(self, node: int, link: dict[str, float]) -> None:
-        book, fabric = self.book, self.book.ns("fabric")
-        config, key = book.dir / "run" / f"slow{node}.json", f"relay{node}"
+        context, fabric = self.context, self.context.ns("fabric")
+        config, key = context.dir / "run" / f"slow{node}.json", f"relay{node}"
         config.write_text(json.dumps(link))
-        if str(node) in book.state.slow and key in book.state.helpers:
-            os.kill(book.state.helpers[key]["pid"], signal.SIGHUP)
+        if str(node) in context.state.slow and key in context.state.helpers:
+            os.kill(context.state.helpers[key]["pid"], signal.SIGHUP)
         else:
             argv = [f"a{node}", f"s{node}", str(config)]
-            relay = book.helper(key, "relay.py", argv, netns=fabric, stdout=subprocess.PIPE)
+            relay = context.helper(key, "relay.py", argv, netns=fabric, stdout=subprocess.PIPE)
             assert relay.stdout is not None
             with relay.stdout as answer:
                 if answer.readline() != b"ready\n":
@@ -182,21 +183,21 @@ class Fabric:
                     f"link set n{node} master brs{node}",
                 ],
             )
-            book.state.slow[str(node)] = link
-            if node not in book.state.unplugged:
+            context.state.slow[str(node)] = link
+            if node not in context.state.unplugged:
                 self.wire(node, True)
-        book.state.slow[str(node)] = link
+        context.state.slow[str(node)] = link
 
     @operation
     def unslow(self, node: int) -> None:
-        if str(node) in self.book.state.slow:
-            del self.book.state.slow[str(node)]
-            if node not in self.book.state.unplugged:
+        if str(node) in self.context.state.slow:
+            del self.context.state.slow[str(node)]
+            if node not in self.context.state.unplugged:
                 self.wire(node, True)
             self.end_relay(node)
-            self.book.mark(node, "slow link off")
+            self.context.mark(node, "slow link off")
 
     def end_relay(self, node: int) -> None:
-        if f"relay{node}" in self.book.state.helpers:
-            self.book.end_helper(f"relay{node}")
-            sh("ip", "-n", self.book.ns("fabric"), "link", "del", f"brs{node}", check=False)
+        if f"relay{node}" in self.context.state.helpers:
+            self.context.end_helper(f"relay{node}")
+            sh("ip", "-n", self.context.ns("fabric"), "link", "del", f"brs{node}", check=False)

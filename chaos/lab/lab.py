@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from .book import HERE, Book, State, operation
+from .book import HERE, LabContext, State, operation
 from .drives import Drives
 from .fabric import Fabric
 from .system import (
@@ -39,7 +39,7 @@ TOOLS = {
 ROOT = HERE.parents[1]  # where the package `chaos` lies: the reaper is a module of it
 
 
-def missing() -> str | None:
+def missing_requirement() -> str | None:
     """Why the laboratory cannot run here, in one sentence; None when it can."""
     if sys.platform != "linux":
         return "the laboratory needs Linux"
@@ -90,8 +90,8 @@ class Lab:
             env=env or {},
             cwd=cwd,
         )
-        self.book = Book(name, state)
-        self.fabric, self.drives = Fabric(self.book), Drives(self.book)
+        self.context = LabContext(name, state)
+        self.fabric, self.drives = Fabric(self.context), Drives(self.context)
         self.keep, self.autostart = keep, autostart
         self._reaper: subprocess.Popen[bytes] | None = None
 
@@ -99,7 +99,7 @@ class Lab:
     def attach(cls, name: str = "lab") -> Lab:
         """A handle on a lab that is already up (what every command of the CLI uses)."""
         lab = cls(name=name, keep=True)
-        if not lab.book.load():
+        if not lab.context.load():
             raise LabError(f"no lab named {name!r} is up")
         return lab
 
@@ -113,15 +113,15 @@ class Lab:
     # -- life cycle
 
     def up(self) -> Lab:
-        if reason := missing():
+        if reason := missing_requirement():
             raise LabError(reason)
-        wanted = self.book.state
-        with self.book.locked():
+        wanted = self.context.state
+        with self.context.locked():
             self._destroy()
-            self.book.state = wanted
+            self.context.state = wanted
             try:
                 self._build()
-                self.book.save()
+                self.context.save()
             except BaseException:
                 self._destroy()
                 raise
@@ -129,24 +129,24 @@ class Lab:
 
     def _build(self) -> None:
         for sub in ("disks", "fuse", "images", "logs", "run", "home"):
-            (self.book.dir / sub).mkdir(parents=True, exist_ok=True)
-        for log in (self.book.dir / "logs").glob("*.log"):
+            (self.context.dir / sub).mkdir(parents=True, exist_ok=True)
+        for log in (self.context.dir / "logs").glob("*.log"):
             log.unlink()
         if not self.keep:  # the reaper outlives us only long enough to clean up
-            argv = [sys.executable, "-P", "-m", "chaos.lab", "_reaper", self.book.name]
+            argv = [sys.executable, "-P", "-m", "chaos.lab", "_reaper", self.context.name]
             self._reaper = subprocess.Popen(
                 argv, cwd=ROOT, stdin=subprocess.PIPE, start_new_session=True
             )
         # Shared propagation: mounts made and removed later must also reach the private
         # mount namespaces that `ip netns exec` creates.
-        disks = str(self.book.dir / "disks")
+        disks = str(self.context.dir / "disks")
         sh("mount", "--bind", disks, disks)
         sh("mount", "--make-shared", disks)
         self.fabric.build()
-        for node in self.book.nodes:
+        for node in self.context.nodes:
             self.drives.make_all(node)
-        self.book.save()
-        for node in self.book.nodes:
+        self.context.save()
+        for node in self.context.nodes:
             self._power_up(node, run=self.autostart)
 
     @operation
@@ -155,22 +155,22 @@ class Lab:
 
     def _destroy(self) -> None:
         """Remove everything of this name, whether or not this object created it."""
-        book = self.book
-        book.load()
+        context = self.context
+        context.load()
         if self._reaper and self._reaper.stdin:
             self._reaper.stdin.write(b"done\n")
             self._reaper.stdin.close()
             self._reaper.wait()
             self._reaper = None
-        names = book.all_ns()
+        names = context.all_ns()
         self._end_all_processes(names)
-        for mount in mounts_below(book.dir / "disks"):
+        for mount in mounts_below(context.dir / "disks"):
             sh("umount", "-l", mount, check=False)
         for row in sh("losetup", "-n", "-O", "NAME,BACK-FILE", "-l", check=False).splitlines():
             device, _, backing = row.strip().partition(" ")
-            if backing.strip().startswith(f"{book.dir}/"):
+            if backing.strip().startswith(f"{context.dir}/"):
                 sh("losetup", "-d", device, check=False)
-        for mount in mounts_below(book.dir):  # the drive servers' FUSE mounts
+        for mount in mounts_below(context.dir):  # the drive servers' FUSE mounts
             sh("umount", "-l", mount, check=False)
         for name in names:
             sh("ip", "netns", "del", name, check=False)
@@ -178,19 +178,19 @@ class Lab:
         with contextlib.suppress(OSError):
             os.rmdir("/etc/netns")
         for sub in ("disks", "fuse", "images", "run", "home"):
-            shutil.rmtree(book.dir / sub, ignore_errors=True)
-        (book.dir / "state.json").unlink(missing_ok=True)
-        book.state = State(nodes=book.state.nodes, drives=book.state.drives)
+            shutil.rmtree(context.dir / sub, ignore_errors=True)
+        (context.dir / "state.json").unlink(missing_ok=True)
+        context.state = State(nodes=context.state.nodes, drives=context.state.drives)
 
     def _end_all_processes(self, names: list[str]) -> None:
         for _ in range(100):
             pids = [pid for name in names for pid in pids_in_netns(name)]
             signal_pids(pids, signal.SIGKILL)
-            for helper in self.book.state.helpers.values():  # ends hung drive requests as well
+            for helper in self.context.state.helpers.values():  # ends hung drive requests as well
                 if start_time(helper["pid"]) == helper["start"]:
                     signal_pids([helper["pid"]], signal.SIGKILL)
                     pids.append(helper["pid"])
-            self.book.reap()
+            self.context.reap()
             if not pids:
                 return
             time.sleep(0.02)
@@ -199,25 +199,25 @@ class Lab:
 
     @property
     def nodes(self) -> range:
-        return self.book.nodes
+        return self.context.nodes
 
     def ip(self, host: int | str) -> str:
-        return self.book.ip(host)
+        return self.context.ip(host)
 
     def log_path(self, host: int | str) -> Path:
-        return self.book.log_path(host)
+        return self.context.log_path(host)
 
     def netns(self, host: int | str) -> contextlib.AbstractContextManager[None]:
         """The calling thread's new sockets belong to that host."""
-        return in_netns(self.book.ns(host))
+        return in_netns(self.context.ns(host))
 
     def popen(self, host: int | str, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
         """Start a program on a host (it dies with that host's power)."""
         if host != "client":
             host = int(str(host).removeprefix("node"))
-            self.book.need(host)
-        child = subprocess.Popen(["ip", "netns", "exec", self.book.ns(host), *argv], **kwargs)
-        self.book.children.append(child)
+            self.context.need(host)
+        child = subprocess.Popen(["ip", "netns", "exec", self.context.ns(host), *argv], **kwargs)
+        self.context.children.append(child)
         return child
 
     def run(
@@ -230,11 +230,11 @@ class Lab:
     ) -> subprocess.CompletedProcess[Any]:
         kwargs.setdefault("capture_output", True)
         kwargs.setdefault("text", True)
-        full = ["ip", "netns", "exec", self.book.ns(host), *argv]
+        full = ["ip", "netns", "exec", self.context.ns(host), *argv]
         return subprocess.run(full, check=check, timeout=timeout, **kwargs)
 
     def pids(self, node: int | str) -> list[int]:
-        return pids_in_netns(self.book.ns(node))
+        return pids_in_netns(self.context.ns(node))
 
     def wait_port(
         self, node: int, port: int, timeout: float = 20, source: int | str = "client"
@@ -252,12 +252,12 @@ class Lab:
         return time.monotonic() - begun
 
     def status(self) -> dict[str, Any]:
-        state = self.book.state
+        state = self.context.state
         nodes = {}
         for n in self.nodes:
             nodes[n] = {
                 "ip": self.ip(n),
-                "power": self.book.powered(n),
+                "power": self.context.powered(n),
                 "pids": self.pids(n),
                 "hung": state.hung.get(str(n)),
                 "unplugged": n in state.unplugged,
@@ -265,8 +265,8 @@ class Lab:
                 "faults": {k: v for k, v in state.faults.items() if v and k.startswith(f"{n}.")},
             }
         return {
-            "name": self.book.name,
-            "dir": str(self.book.dir),
+            "name": self.context.name,
+            "dir": str(self.context.dir),
             "client": self.ip("client"),
             "partitions": state.partitions,
             "nodes": nodes,
@@ -275,58 +275,58 @@ class Lab:
     # -- power and processes
 
     def _environment(self, node: int) -> tuple[dict[str, str], dict[str, str]]:
-        home = self.book.dir / "home" / f"node{node}"
+        home = self.context.dir / "home" / f"node{node}"
         home.mkdir(parents=True, exist_ok=True)
         values = {
             "node": str(node),
             "name": f"node{node}",
             "ip": self.ip(node),
             "dir": str(home),
-            "disks": ":".join(str(self.drives.path(node, d)) for d in self.book.drives),
+            "disks": ":".join(str(self.drives.path(node, d)) for d in self.context.drives),
             "nodes": ",".join(f"node{n}={self.ip(n)}" for n in self.nodes),
         }
         # A server's own settings come from this lab alone, never from the caller's shell.
         env = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
-        env.update({k: _fill(v, values) for k, v in self.book.state.env.items()})
+        env.update({k: _fill(v, values) for k, v in self.context.state.env.items()})
         return env, values
 
     def _start(self, node: int) -> None:
-        if not self.book.state.command:
+        if not self.context.state.command:
             return
         env, values = self._environment(node)
-        command = [_fill(part, values) for part in self.book.state.command]
-        self.book.mark(node, "start " + " ".join(command))
+        command = [_fill(part, values) for part in self.context.state.command]
+        self.context.mark(node, "start " + " ".join(command))
         with open(self.log_path(node), "a") as log:
             child = subprocess.Popen(
-                ["ip", "netns", "exec", self.book.ns(node), *command],
+                ["ip", "netns", "exec", self.context.ns(node), *command],
                 env=env,
-                cwd=self.book.state.cwd or values["dir"],
+                cwd=self.context.state.cwd or values["dir"],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 start_new_session=True,
             )
-        self.book.children.append(child)
+        self.context.children.append(child)
 
     def _power_up(self, node: int, run: bool) -> None:
-        self.book.mark(node, "power on")
+        self.context.mark(node, "power on")
         self.fabric.add_host(node)
-        for drive in self.book.drives:
+        for drive in self.context.drives:
             self.drives.mount(node, drive)
-        self.book.state.power[str(node)] = True
+        self.context.state.power[str(node)] = True
         if run:
             self._start(node)
 
     @operation
     def poweron(self, node: int) -> None:
         """New network stack, drives mounted (journal replay), command run."""
-        self.book.need(node, power=False)
+        self.context.need(node, power=False)
         self._power_up(node, run=True)
 
     @operation
     def start(self, node: int) -> None:
         """Run the command again on a node that has power."""
-        self.book.need(node)
+        self.context.need(node)
         self._start(node)
 
     @operation
@@ -337,7 +337,7 @@ class Lab:
         receive no FIN, no RST, no ARP, and their sockets stay ESTABLISHED.
         """
         for node in nodes:
-            self.book.need(node)
+            self.context.need(node)
         for node in nodes:
             self.fabric.wire(node, False)  # from here on no frame escapes
         cut = time.monotonic()
@@ -349,16 +349,16 @@ class Lab:
         return cut
 
     def _end_of_power(self, node: int) -> None:
-        for drive in self.book.drives:
+        for drive in self.context.drives:
             self.drives.lose_page_cache(node, drive)  # what was not synced is gone
         self._kill(node, signal.SIGKILL)
-        for drive in self.book.drives:
+        for drive in self.context.drives:
             self.drives.unmount(node, drive)
         self.fabric.end_relay(node)
         self.fabric.remove_host(node)
-        self.book.state.power[str(node)] = False
-        self.book.state.hung.pop(str(node), None)
-        self.book.mark(node, "power off")
+        self.context.state.power[str(node)] = False
+        self.context.state.hung.pop(str(node), None)
+        self.context.mark(node, "power off")
 
     def _kill(self, node: int, sig: int, timeout_s: float = 10) -> None:
         known = set(self.pids(node))
@@ -368,7 +368,7 @@ class Lab:
             known.update(pids)
             if sig == signal.SIGKILL:
                 signal_pids(pids, sig)  # again: it may just have forked
-            self.book.reap()
+            self.context.reap()
             return not pids and all(has_ended(pid) for pid in known)
 
         signal_pids(list(known), sig)
@@ -377,35 +377,35 @@ class Lab:
     @operation
     def kill(self, node: int) -> None:
         """SIGKILL with the link up: FIN and RST do reach the peers, the page cache stays."""
-        self.book.need(node)
+        self.context.need(node)
         self._kill(node, signal.SIGKILL)
-        self.book.mark(node, "killed")
+        self.context.mark(node, "killed")
 
     @operation
     def term(self, node: int, timeout: float = 30) -> None:
-        self.book.need(node)
+        self.context.need(node)
         self._kill(node, signal.SIGTERM, timeout)
-        self.book.mark(node, "terminated")
+        self.context.mark(node, "terminated")
 
     @operation
     def hang(self, node: int, host: bool = False) -> None:
         """Stop all processes; with host=True the kernel falls silent as well."""
-        self.book.need(node)
+        self.context.need(node)
         if host:
             self.fabric.wire(node, False)
         for _ in range(3):
             signal_pids(self.pids(node), signal.SIGSTOP)
-        self.book.state.hung[str(node)] = "host" if host else "processes"
-        self.book.mark(node, f"hang ({self.book.state.hung[str(node)]})")
+        self.context.state.hung[str(node)] = "host" if host else "processes"
+        self.context.mark(node, f"hang ({self.context.state.hung[str(node)]})")
 
     @operation
     def resume(self, node: int) -> None:
-        self.book.need(node)
-        hung = self.book.state.hung.pop(str(node), None)
-        if hung == "host" and node not in self.book.state.unplugged:
+        self.context.need(node)
+        hung = self.context.state.hung.pop(str(node), None)
+        if hung == "host" and node not in self.context.state.unplugged:
             self.fabric.wire(node, True)
         signal_pids(self.pids(node), signal.SIGCONT)
-        self.book.mark(node, "resume")
+        self.context.mark(node, "resume")
 
 
 def _fill(text: str, values: dict[str, str]) -> str:

@@ -14,12 +14,12 @@ import typer
 from chaos import scenario as scenarios
 from chaos.cluster import Cluster
 from chaos.faults import FAULTS
-from chaos.lab import LabError, missing
-from chaos.nemesis import ACTS, lacking
-from chaos.running import Compose, RunningDev
-from chaos.scenario import Scenario, WrongScenario
-from chaos.trial import Result, Trial
-from chaos.world import LabWorld, LoopbackWorld, World
+from chaos.lab import LabError, missing_requirement
+from chaos.nemesis import ACTIONS, unsupported_faults
+from chaos.running import ComposeCluster, RunningDevCluster
+from chaos.scenario import InvalidScenario, Scenario
+from chaos.trial import Result, ScenarioRunner
+from chaos.world import ClusterEnvironment, LabEnvironment, LoopbackEnvironment
 from node.config import text_files
 from node.errors import ConfigError
 
@@ -32,10 +32,10 @@ class TestEnvironment(enum.StrEnum):
     COMPOSE = "compose"
 
 
-_WORLDS: dict[TestEnvironment, type[World]] = {
-    TestEnvironment.DEV: LoopbackWorld,
-    TestEnvironment.LAB: LabWorld,
-    TestEnvironment.COMPOSE: Compose,
+_WORLDS: dict[TestEnvironment, type[ClusterEnvironment]] = {
+    TestEnvironment.DEV: LoopbackEnvironment,
+    TestEnvironment.LAB: LabEnvironment,
+    TestEnvironment.COMPOSE: ComposeCluster,
 }
 
 
@@ -49,12 +49,14 @@ def show_list() -> None:
     for name in scenarios.shipped():
         made = scenarios.read(name)
         able = [
-            against.value for against, world in _WORLDS.items() if not lacking(world, made.fault)
+            against.value
+            for against, world in _WORLDS.items()
+            if not unsupported_faults(world, made.fault)
         ]
         typer.echo(f"{name:<20} {made.title} ({', '.join(able)})")
     typer.echo("\nFault types for scenario files:")
     for kind, text in FAULTS.items():
-        able = [against.value for against, world in _WORLDS.items() if kind in ACTS[world]]
+        able = [against.value for against, world in _WORLDS.items() if kind in ACTIONS[world]]
         typer.echo(f"{kind:<20} {text} ({', '.join(able)})")
 
 
@@ -90,19 +92,21 @@ def run(
     """Run scenarios on a four-node test cluster. Exits with code 1 if a scenario fails."""
     if directory is not None and against is not TestEnvironment.DEV:
         raise ConfigError("--dir refers to a `holdfast dev` cluster; use it with --against dev")
-    world_type = _WORLDS[against] if directory is None else RunningDev
+    world_type = _WORLDS[against] if directory is None else RunningDevCluster
     if scenario == ["all"]:
         chosen = [
-            each for each in _read(scenarios.shipped()) if not lacking(world_type, each[1].fault)
+            each
+            for each in _read(scenarios.shipped())
+            if not unsupported_faults(world_type, each[1].fault)
         ]
     else:
         chosen = _read(scenario)
     for name, made in chosen:
-        if unable := lacking(world_type, made.fault):
+        if unable := unsupported_faults(world_type, made.fault):
             raise ConfigError(
                 f"{name}: {against} does not support {', '.join(unable)}; use --against lab"
             )
-    if against is TestEnvironment.LAB and (reason := missing()):
+    if against is TestEnvironment.LAB and (reason := missing_requirement()):
         raise ConfigError(f"{reason}; --against dev has no such requirement")
     from chaos.report import save  # imported late: only this command needs the templates
 
@@ -111,9 +115,11 @@ def run(
         some = [each for each in chosen if each[1].wants_workers is workers]
         if some:
             settings = {"extra_env": {"HOLDFAST_WORKERS": "2"}} if workers else {}
-            world = _WORLDS[against](**settings) if directory is None else RunningDev(directory)
+            world = (
+                _WORLDS[against](**settings) if directory is None else RunningDevCluster(directory)
+            )
             results += _run_scenarios(world, some)
-    save(results, out, world_type.claims)
+    save(results, out, world_type.description)
     typer.echo(f"\nresults saved in {out}: report.html, table.md, results.json")
     if len(results) < len(chosen) or not all(result.passed for result in results):
         raise typer.Exit(1)
@@ -125,18 +131,18 @@ def _read(names: list[str]) -> list[tuple[str, Scenario]]:
     for name in names:
         try:
             made.append((Path(name).stem, scenarios.read(name, text_files.decode)))
-        except WrongScenario as error:
+        except InvalidScenario as error:
             problems.append(str(error))
     if problems:
         raise ConfigError("\n".join(problems))
     return made
 
 
-def _run_scenarios(world: World, chosen: list[tuple[str, Scenario]]) -> list[Result]:
+def _run_scenarios(world: ClusterEnvironment, chosen: list[tuple[str, Scenario]]) -> list[Result]:
     """Runs the scenarios in order. Stops if the cluster does not recover, since later results would be meaningless."""
     results: list[Result] = []
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # so that `finally` stops the cluster
-    typer.echo(f"four nodes; {world.claims}")
+    typer.echo(f"four nodes; {world.description}")
     with tempfile.TemporaryDirectory(prefix="holdfast-chaos-") as folder:
         try:
             world.up()
@@ -146,7 +152,7 @@ def _run_scenarios(world: World, chosen: list[tuple[str, Scenario]]) -> list[Res
             cluster = Cluster(world, Path(folder))
             for name, made in chosen:
                 typer.echo(f"\n{name}: {made.title}")
-                trial = Trial(cluster, name, made, typer.echo)
+                trial = ScenarioRunner(cluster, name, made, typer.echo)
                 try:
                     trial.run()
                 except (OSError, LabError) as error:

@@ -20,7 +20,7 @@ from typing import IO, Annotated
 import typer
 from rich.table import Table
 
-from chaos.running import HELD, PERMIT
+from chaos.running import HOLD_FILE, PERMIT_FILE
 from node.cli.client import get_status
 from node.cli.local_commands import even_sites
 from node.cli.screen import screen
@@ -136,7 +136,7 @@ def dev(
     for member in members:
         for number in range(1, drives + 1):
             (member.directory / f"disk{number}").mkdir(parents=True, exist_ok=True)
-    permit = directory / PERMIT
+    permit = directory / PERMIT_FILE
     try:
         if allow_chaos:
             _write_private(permit, _permit(members, credentials))
@@ -418,7 +418,7 @@ class LocalCluster:
         """Returns when the node has exited and will not be restarted."""
         await self._processes[member.name].wait()
         while self._auto_restart:
-            held, since = member.directory / HELD, self._clock.monotonic()
+            held, since = member.directory / HOLD_FILE, self._clock.monotonic()
             while held.exists() and self._clock.monotonic() - since < MAX_DOWNTIME_S:
                 await self._clock.sleep(_POLL_S)
             if self._closing.is_set():

@@ -11,7 +11,7 @@ import pytest
 
 from chaos.cluster import BUCKET, START_S, Cluster, keep_logs
 from chaos.observer import wait_for
-from chaos.world import World, choose, root_s3
+from chaos.world import ClusterEnvironment, choose_environment, root_s3
 
 from .report import REPORT
 from .standin import Store
@@ -42,19 +42,19 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 @pytest.fixture(scope="session")
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    world, REPORT.world = choose()
+    world, REPORT.world = choose_environment()
     with started(world, tmp_path_factory.mktemp("poweroff")) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="module")
 def built(shared: Cluster) -> Cluster:
-    """What `whole` makes whole; a module may have a cluster of its own."""
+    """What `wait_until_healthy` makes whole; a module may have a cluster of its own."""
     return shared
 
 
 @contextlib.contextmanager
-def started(world: World, tmp: Path) -> Iterator[Cluster]:
+def started(world: ClusterEnvironment, tmp: Path) -> Iterator[Cluster]:
     """A cluster that takes writes, with the ledger's bucket; its logs are kept when it ends."""
     cluster = Cluster(world, tmp)
     try:
@@ -72,5 +72,5 @@ def started(world: World, tmp: Path) -> Iterator[Cluster]:
 @pytest.fixture
 def whole(built: Cluster) -> Cluster:
     """Every node powered and taking writes, every breaker closed, every shard in its place."""
-    built.whole()
+    built.wait_until_healthy()
     return built

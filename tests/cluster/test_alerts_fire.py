@@ -121,7 +121,7 @@ def test_nodes_without_power_raise_their_alerts_which_clear_after_their_return(
     REPORT.details["alerts with two nodes off"] = sorted(prometheus.firing())
     for node in (3, 4):
         whole.world.poweron(node)
-    finish(writer, say="stop")
+    finish(writer, stop_line="stop")
     # A cascade is remembered for a minute by the nodes themselves, whatever the rules say.
     remembered = {"CascadingFailureDetected"} if limit_s == 60 else set()
     took_s = wait_for("all clear", lambda: prometheus.firing() <= remembered, limit_s * 2)

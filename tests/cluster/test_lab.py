@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.lab import Lab, LabError, missing, wait_until
+from chaos.lab import Lab, LabError, missing_requirement, wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(120)]
 
@@ -39,13 +39,13 @@ NAME = "selftest"
 
 @pytest.fixture(scope="module")
 def built() -> Iterator[Lab]:
-    if reason := missing():
+    if reason := missing_requirement():
         pytest.skip(reason)
     command = [sys.executable, "-I", "-S", "-c", SERVER, "{ip}"]
     with Lab(command, nodes=3, drives=2, drive_mb=64, name=NAME) as lab:
         yield lab
     assert not [n for n in os.listdir("/run/netns") if n.startswith(f"hflab-{NAME}-")]
-    assert f"{lab.book.dir}/" not in Path("/proc/self/mounts").read_text()
+    assert f"{lab.context.dir}/" not in Path("/proc/self/mounts").read_text()
 
 
 @pytest.fixture
@@ -53,7 +53,7 @@ def lab(built: Lab) -> Lab:
     """The lab with every node powered, running and reachable."""
     built.fabric.heal()
     for node in built.nodes:
-        if not built.book.powered(node):
+        if not built.context.powered(node):
             built.poweron(node)
         built.resume(node)
         if not built.pids(node):
@@ -260,7 +260,7 @@ def test_a_hung_drive_blocks_until_released_and_does_not_block_a_poweroff(lab: L
 
 
 def test_the_reaper_clears_away_after_its_owner_was_killed() -> None:
-    if reason := missing():
+    if reason := missing_requirement():
         pytest.skip(reason)
     name = f"{NAME}-crash"
     code = f"""

@@ -22,7 +22,7 @@ from chaos.lab import Lab
 from chaos.ledger import value
 from chaos.observer import OPEN, samples, wait_for
 from chaos.wire import WireError
-from chaos.world import DRIVES, NODES, LabWorld, drive_process, root_s3
+from chaos.world import DRIVES, NODES, LabEnvironment, drive_process, root_s3
 
 from .report import REPORT
 
@@ -35,18 +35,18 @@ LOAD = ["--seconds", "120", "--rate", "90", "--conns", "12", "--timeout", "20"]
 @pytest.fixture
 def lab(whole: Cluster) -> Iterator[Lab]:
     """The laboratory of the shared cluster; whatever a test made sick is well again after it."""
-    if not isinstance(whole.world, LabWorld):
+    if not isinstance(whole.world, LabEnvironment):
         pytest.skip("only the laboratory can do this")
     lab = whole.world.lab
     yield lab
     lab.fabric.heal()
     for node in NODES:
-        if lab.book.powered(node):
+        if lab.context.powered(node):
             lab.fabric.unslow(node)
             lab.resume(node)
         for drive in DRIVES:
             lab.drives.free(node, drive)
-            if lab.book.state.faults.get(f"{node}.{drive}"):
+            if lab.context.state.faults.get(f"{node}.{drive}"):
                 lab.drives.ok(node, drive)
 
 
@@ -60,14 +60,14 @@ def ride_out(
 ) -> dict[str, Any]:
     """Load through some nodes while something is sick: no request fails, nothing acknowledged is lost."""
     writer = cluster.start_ledger("write", through, name, *LOAD)
-    cluster.load_goes_on(through)
+    cluster.wait_for_writes(through)
     fault()
     began = time.monotonic()
     time.sleep(hold_s)
     ended = time.monotonic()
     heal()
-    cluster.load_goes_on(through)
-    figures: dict[str, Any] = finish(writer, say="stop")
+    cluster.wait_for_writes(through)
+    figures: dict[str, Any] = finish(writer, stop_line="stop")
     operations = figures.pop("operations")
     REPORT.details[f"fault {name}"] = figures | {"began": began, "ended": ended}
 
@@ -129,7 +129,9 @@ def test_a_one_way_cut_costs_no_request_of_the_others(whole: Cluster, lab: Lab) 
 
         took_s = wait_for("breakers of node 4 are open", opened, 8, since=began)
         REPORT.figure("7 one-way", "breakers of the survivors open after", took_s, limit=8, aim=3)
-        wait_for("node 4 knows that it is alone", lambda: not whole.see.healthy(4), 8, since=began)
+        wait_for(
+            "node 4 knows that it is alone", lambda: not whole.observer.healthy(4), 8, since=began
+        )
         asked = time.monotonic()
         assert whole.put(4, "one-way", 1) == 503
         assert time.monotonic() - asked < 2
@@ -165,7 +167,7 @@ def test_a_stopped_drive_process_costs_no_request(whole: Cluster, lab: Lab) -> N
         )
     finally:
         os.kill(pid, signal.SIGCONT)
-    wait_for("every object has its 16 shards", whole.census_is_whole, REPAIR_S, 0.5)
+    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
 
 
 def test_a_drive_that_hangs_in_the_kernel_costs_no_request(whole: Cluster, lab: Lab) -> None:
@@ -176,13 +178,13 @@ def test_a_drive_that_hangs_in_the_kernel_costs_no_request(whole: Cluster, lab: 
         lambda: lab.drives.hang(3, 2),
         lambda: lab.drives.ok(3, 2),
     )
-    wait_for("every object has its 16 shards", whole.census_is_whole, REPAIR_S, 0.5)
+    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
 
 
 def state_of(cluster: Cluster, lab: Lab, node: int, drive: int) -> float | None:
     """The drive's state as its node exports it; 0: online, 6: condemned."""
     path = str(lab.drives.path(node, drive))
-    found = samples(cluster.see.metrics(node), "holdfast_drive_state")
+    found = samples(cluster.observer.metrics(node), "holdfast_drive_state")
     return next((value for labels, value in found if labels.get("drive") == path), None)
 
 
@@ -220,14 +222,14 @@ def test_a_drive_that_fails_its_syncs_costs_no_request_and_comes_back(
     took_s = wait_for("the drive counts again", lambda: state_of(whole, lab, node, drive) == 0, 60)
     REPORT.figure(f"7 sync-{how}", "the drive counts again, after the load, in", took_s)
     assert said in whole.world.log_path(node).read_bytes()[mark:]
-    wait_for("every object has its 16 shards", whole.census_is_whole, REPAIR_S, 0.5)
+    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
 
 
 def test_rotten_shards_and_headers_are_read_around_and_repaired(whole: Cluster, lab: Lab) -> None:
     key, size = "rot", 3 * MIB
     before = {path for node in NODES for drive in DRIVES for path in shard_files(lab, node, drive)}
     assert whole.put(1, key, 1, size) == 200
-    wait_for("every object has its 16 shards", whole.census_is_whole, REPAIR_S, 0.5)
+    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
     mine = [
         (node, drive, path)
         for node in NODES
@@ -291,7 +293,7 @@ def test_a_rotten_catalog_is_left_alone_and_costs_nothing(whole: Cluster, lab: L
     lab.start(4)
     wait_for("all nodes take writes", whole.ready, 60)
     whole.verify([4], "records")
-    wait_for("every object has its 16 shards", whole.census_is_whole, REPAIR_S, 0.5)
+    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
 
 
 def test_a_replaced_drive_is_filled_under_load(whole: Cluster, lab: Lab) -> None:
@@ -300,7 +302,7 @@ def test_a_replaced_drive_is_filled_under_load(whole: Cluster, lab: Lab) -> None
     ride_out(
         whole, "replaced", list(NODES), lambda: lab.drives.replace(4, 3), lambda: None, hold_s=8.0
     )
-    took_s = wait_for("every object has its 16 shards", whole.census_is_whole, REPAIR_S, 0.5)
+    took_s = wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
     REPORT.figure("7 replaced", "census whole, after the load, in", took_s)
     whole.world.poweroff(1, 2)
     whole.verify([3, 4], "old")  # the new drive does its part
@@ -316,14 +318,14 @@ def test_an_emptied_drive_is_filled_after_a_restart(whole: Cluster, lab: Lab) ->
     lab.start(3)
     wait_for("all nodes take writes", whole.ready, 60)
     whole.verify(list(NODES), "wiped")
-    wait_for("every object has its 16 shards", whole.census_is_whole, REPAIR_S, 0.5)
+    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
 
 
 @pytest.mark.full
 def test_drives_swapped_between_nodes_are_never_written_to(whole: Cluster, lab: Lab) -> None:
     load = ["--seconds", "3", "--rate", "60", "--conns", "4"]
     assert whole.ledger("write", list(NODES), "swap", *load)["failed"] == 0
-    wait_for("every object has its 16 shards", whole.census_is_whole, REPAIR_S, 0.5)
+    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
     one, two = lab.drives.path(3, 2), lab.drives.path(4, 2)
     for node in (3, 4):
         lab.term(node)
@@ -349,7 +351,7 @@ def test_drives_swapped_between_nodes_are_never_written_to(whole: Cluster, lab: 
         lab.start(node)
     wait_for("all nodes take writes", whole.ready, 60)
     whole.verify(list(NODES), "swap")
-    wait_for("every object has its 16 shards", whole.census_is_whole, REPAIR_S, 0.5)
+    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
 
 
 def swap_contents(one: Path, two: Path) -> None:
@@ -368,12 +370,12 @@ def test_full_drives_refuse_writes_let_go_and_tear_nothing(whole: Cluster, lab: 
     """Eight of sixteen drives fill up under load: fewer than a write needs, enough for reads and deletes."""
     load = [*LOAD, "--large-every", "2", "--large", str(2 * MIB)]
     writer = whole.start_ledger("write", list(NODES), "full", *load)
-    whole.load_goes_on(list(NODES), 20)
+    whole.wait_for_writes(list(NODES), 20)
     for node in (3, 4):
         for drive in DRIVES:
             lab.drives.full(node, drive, leave=4 * MIB)
     time.sleep(5.0)  # the length of the fault
-    figures = finish(writer, say="stop")
+    figures = finish(writer, stop_line="stop")
     assert figures["wrong"] == []
     odd = [f for f in figures["failures"] if not f["why"].startswith(("503", "507"))]
     assert figures["failed"] > 0 and not odd, odd[:3]
@@ -387,4 +389,4 @@ def test_full_drives_refuse_writes_let_go_and_tear_nothing(whole: Cluster, lab: 
             lab.drives.free(node, drive)
     wait_for("room again", lambda: whole.put(3, "again", 1, 4 * MIB) == 200, 30)
     whole.verify(list(NODES), "full")
-    wait_for("every object has its 16 shards", whole.census_is_whole, REPAIR_S, 0.5)
+    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)

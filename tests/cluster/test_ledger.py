@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from chaos.ledger import Operation, Slot, summary, value
+from chaos.ledger import KeyState, Operation, summary, value
 from chaos.observer import wait_for
 from chaos.wire import Credentials, sign
 
@@ -82,15 +82,15 @@ def test_an_acknowledged_write_that_is_lost_later_is_found(store: Store, tmp_pat
 
 
 def test_a_value_seen_and_gone_is_found() -> None:
-    slot = Slot(key="k", size=10, last=2)
+    slot = KeyState(key="k", size=10, last=2)
     slot.acked(1)
-    slot.lost_track(2)
-    assert slot.judge(200, value("k", 1, 10)) is None
-    assert slot.judge(200, value("k", 2, 10)) is None  # the unknown write took effect
-    assert "stale version 1" in str(slot.judge(200, value("k", 1, 10)))
-    assert "damaged" in str(slot.judge(200, value("k", 2, 10)[:-1] + b"\0"))
-    assert "another key" in str(slot.judge(200, value("j", 2, 10)))
-    assert "missing" in str(slot.judge(404, b""))
+    slot.outcome_unknown(2)
+    assert slot.check_read(200, value("k", 1, 10)) is None
+    assert slot.check_read(200, value("k", 2, 10)) is None  # the unknown write took effect
+    assert "stale version 1" in str(slot.check_read(200, value("k", 1, 10)))
+    assert "damaged" in str(slot.check_read(200, value("k", 2, 10)[:-1] + b"\0"))
+    assert "another key" in str(slot.check_read(200, value("j", 2, 10)))
+    assert "missing" in str(slot.check_read(404, b""))
 
 
 def test_the_longest_gap_counts_the_ends_of_the_run() -> None:

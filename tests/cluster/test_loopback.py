@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from chaos.world import S3_PORT, LoopbackWorld
+from chaos.world import S3_PORT, LoopbackEnvironment
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -50,8 +50,8 @@ while True:
 
 
 @pytest.fixture
-def world() -> Iterator[LoopbackWorld]:
-    world = LoopbackWorld([sys.executable, "-I", "-S", "-c", SERVER])
+def world() -> Iterator[LoopbackEnvironment]:
+    world = LoopbackEnvironment([sys.executable, "-I", "-S", "-c", SERVER])
     world.extra_env["TALK_TO"] = str(world.s3(1)[1])  # all nodes talk to node 1
     try:
         world.up()
@@ -63,7 +63,7 @@ def world() -> Iterator[LoopbackWorld]:
         world.down()
 
 
-def wait_for(world: LoopbackWorld, node: int, text: str, count: int = 1) -> None:
+def wait_for(world: LoopbackEnvironment, node: int, text: str, count: int = 1) -> None:
     end = time.monotonic() + 40
     while world.log_path(node).read_text().count(text) < count:
         assert time.monotonic() < end, world.log_path(node).read_text()
@@ -85,7 +85,7 @@ def echo(sock: socket.socket, data: bytes, timeout_s: float = 5.0) -> bool:
     return True
 
 
-def test_a_cut_is_silent_for_the_client_and_for_the_peers(world: LoopbackWorld) -> None:
+def test_a_cut_is_silent_for_the_client_and_for_the_peers(world: LoopbackEnvironment) -> None:
     with socket.create_connection(world.s3(4)) as old, socket.create_connection(world.s3(2)) as to2:
         assert echo(old, b"a" * 3_000_000)
         assert echo(to2, b"ping")
@@ -109,7 +109,7 @@ def test_a_cut_is_silent_for_the_client_and_for_the_peers(world: LoopbackWorld) 
             assert echo(again, b"back")
 
 
-def test_a_closed_connection_is_forwarded_as_closed(world: LoopbackWorld) -> None:
+def test_a_closed_connection_is_forwarded_as_closed(world: LoopbackEnvironment) -> None:
     before = world.log_path(2).read_text().count("FIN")
     with socket.create_connection(world.s3(2)) as sock:
         assert echo(sock, b"x" * 500_000)

@@ -34,21 +34,21 @@ def one_round(cluster: Cluster, rng: random.Random, journal: str, count: int) ->
     victims = rng.sample(list(NODES), count)
     load = [*LOAD, "--seed", journal]
     writer = cluster.start_ledger("write", list(NODES), journal, *load)
-    cluster.load_goes_on(list(NODES), int(40 * rng.uniform(1.5, 4.0)))
+    cluster.wait_for_writes(list(NODES), int(40 * rng.uniform(1.5, 4.0)))
     cut = world.poweroff(*victims)
     time.sleep(rng.uniform(0.2, 4.0))  # the outage
     returned = time.monotonic()
     for node in rng.sample(victims, count):
         world.poweron(node)
     ready_s = wait_for("all nodes take writes", cluster.ready, START_S, since=returned)
-    cluster.load_goes_on(list(NODES))
-    figures = finish(writer, say="stop")
+    cluster.wait_for_writes(list(NODES))
+    figures = finish(writer, stop_line="stop")
     acknowledged = sum(figures["ok"].get(kind, 0) for kind in ("put", "delete"))
     assert acknowledged > 0 and figures["wrong"] == [], figures["wrong"]
     ends = [end for _, end, _, ok in figures["operations"] if ok]
     assert min(ends) < cut and max(ends) > returned, "it took writes before and again after"
     cluster.verify(list(NODES), journal)
-    whole_s = wait_for("every object has its 16 shards", cluster.census_is_whole, REPAIR_S, 0.5)
+    whole_s = wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
     return {
         "victims": victims,
         "acknowledged": acknowledged,
@@ -85,9 +85,9 @@ def test_two_nodes_at_the_same_moment_under_load(whole: Cluster) -> None:
     world, survivors = whole.world, [1, 2]
     before = ["--seconds", "3", "--rate", "60", "--conns", "4"]
     assert whole.ledger("write", [1, 2, 3, 4], "settled", *before)["failed"] == 0
-    wait_for("every object has its 16 shards", whole.census_is_whole, REPAIR_S, 0.5)
+    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
     writer = whole.start_ledger("write", survivors, "pair", *LOAD)
-    whole.load_goes_on(survivors)
+    whole.wait_for_writes(survivors)
     cut = world.poweroff(3, 4)
     whole.verify(survivors, "settled")  # begins in the very moment
     REPORT.figure("6 pair", "all settled keys read, begun at the cut", time.monotonic() - cut)
@@ -102,12 +102,12 @@ def test_two_nodes_at_the_same_moment_under_load(whole: Cluster) -> None:
     world.poweron(3)
     world.poweron(4)
     wait_for("all nodes take writes", whole.ready, START_S, since=returned)
-    whole.load_goes_on(survivors)
-    figures = finish(writer, say="stop")
+    whole.wait_for_writes(survivors)
+    figures = finish(writer, stop_line="stop")
     stall_s = max(end - start for start, end, _, _ in figures["operations"])
     REPORT.figure("6 pair", "longest request at the survivors", stall_s, limit=15)
     refused = [op for op in figures["failures"] if not op["why"].startswith("503")]
     assert figures["wrong"] == [] and not refused, refused
     assert stall_s <= 15
     whole.verify(list(NODES), "pair")
-    wait_for("every object has its 16 shards", whole.census_is_whole, REPAIR_S, 0.5)
+    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)

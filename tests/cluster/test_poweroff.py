@@ -61,29 +61,29 @@ class Sampler:
 
 
 def test_1_idle_cluster_console_answers_and_breakers_open(whole: Cluster) -> None:
-    survivors, see = [1, 2, 3], whole.see
+    survivors, observer = [1, 2, 3], whole.observer
     for node in survivors:
-        see.api(node, "/api/cluster")  # logged in before the cut: a session survives it
+        observer.api(node, "/api/cluster")  # logged in before the cut: a session survives it
     cut = whole.world.poweroff(4)
 
     def page(node: int) -> None:
-        assert see.console(node, "GET", "/login", timeout_s=10).status == 200
+        assert observer.console(node, "GET", "/login", timeout_s=10).status == 200
 
     def status(node: int) -> None:
-        see.api(node, "/api/cluster", 10)
+        observer.api(node, "/api/cluster", 10)
 
     def login(node: int) -> None:
-        see.login(node, 10)
+        observer.login(node, 10)
 
     pages = Sampler([partial(ask, n) for n in survivors for ask in (page, status)], 10)
     logins = Sampler([partial(login, n) for n in survivors], 10)
     opened: dict[tuple[int, str], float] = {}
-    known = {n: set(see.breakers(n, 4)) for n in survivors}
+    known = {n: set(observer.breakers(n, 4)) for n in survivors}
     assert all(known.values()), f"no holdfast_breaker_state for node 4: {known}"
     wanted = {(n, kind) for n in survivors for kind in known[n]}
     while set(opened) != wanted and time.monotonic() < cut + 20:
         for node in survivors:
-            for kind, state in see.breakers(node, 4).items():
+            for kind, state in observer.breakers(node, 4).items():
                 if state == OPEN:
                     opened.setdefault((node, kind), time.monotonic() - cut)
         time.sleep(0.1)
@@ -142,7 +142,7 @@ def test_2_upload_through_a_survivor_completes(
 
 
 def test_3_node_returns_is_repaired_and_another_may_go(whole: Cluster) -> None:
-    world, see = whole.world, whole.see
+    world, observer = whole.world, whole.observer
     before = ["--seconds", "3", "--rate", "60", "--conns", "4"]
     assert whole.ledger("write", [1, 2, 3, 4], "before", *before)["failed"] == 0
     world.poweroff(4)
@@ -156,7 +156,7 @@ def test_3_node_returns_is_repaired_and_another_may_go(whole: Cluster) -> None:
     closed = partial(whole.breakers_everywhere, 4, CLOSED)
     closed_s = wait_for("breakers of node 4 are closed", closed, 60, since=returned)
     REPORT.figure("3 return", "breakers closed after power-on", closed_s, limit=30, aim=None)
-    ready_s = wait_for("node 4 takes writes", partial(see.healthy, 4), 60, since=returned)
+    ready_s = wait_for("node 4 takes writes", partial(observer.healthy, 4), 60, since=returned)
     REPORT.figure("3 return", "node 4 takes writes after power-on", ready_s, limit=30, aim=None)
     assert closed_s <= 30 and ready_s <= 30
 
@@ -164,7 +164,7 @@ def test_3_node_returns_is_repaired_and_another_may_go(whole: Cluster) -> None:
     assert whole.get(4, "through4") == (200, value("through4", 1, 4096))
     whole.verify([4], "missed")
 
-    there = whole.census_is_whole
+    there = whole.fully_redundant
     whole_s = wait_for("every object has its 16 shards", there, REPAIR_S, 0.5, since=returned)
     REPORT.figure("3 return", "every shard in place after power-on", whole_s)
     wait_for("the repair queues are empty", whole.repaired, 30, step_s=0.5)
@@ -183,10 +183,10 @@ def test_4_small_requests_go_on_and_two_nodes_off_refuse_writes(whole: Cluster) 
     survivors = [1, 2, 3]
     load = ["--seconds", "60", "--rate", "120", "--conns", "16"]
     writer = whole.start_ledger("write", survivors, "through", *load)
-    whole.load_goes_on(survivors, 150)
+    whole.wait_for_writes(survivors, 150)
     cut = world.poweroff(4)
     time.sleep(10)  # the outage
-    figures = finish(writer, say="stop")
+    figures = finish(writer, stop_line="stop")
     operations = figures.pop("operations")
     REPORT.details["small requests"] = figures | {"cut": cut}
     ends = [end for _, end, _, ok in operations if ok]
@@ -251,10 +251,10 @@ def test_5_all_nodes_off_at_once_lose_nothing_acknowledged(whole: Cluster) -> No
     world = whole.world
     load = ["--seconds", "60", "--rate", "120", "--conns", "16", "--timeout", "8"]
     writer = whole.start_ledger("write", list(NODES), "blackout", *load)
-    whole.load_goes_on(list(NODES), 250)
+    whole.wait_for_writes(list(NODES), 250)
     world.poweroff(*NODES)
     time.sleep(2)  # the outage
-    figures = finish(writer, say="stop")
+    figures = finish(writer, stop_line="stop")
     acknowledged = sum(1 for *_, ok in figures["operations"] if ok)
     assert acknowledged > 0 and figures["wrong"] == []
     returned = time.monotonic()

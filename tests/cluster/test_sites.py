@@ -12,10 +12,10 @@ from functools import partial
 import pytest
 
 from chaos.cluster import REPAIR_S, Cluster, finish
-from chaos.lab import missing
+from chaos.lab import missing_requirement
 from chaos.ledger import value
 from chaos.observer import OPEN, wait_for
-from chaos.world import LAB_NAME, NODES, LabWorld
+from chaos.world import LAB_NAME, NODES, LabEnvironment
 
 from .conftest import started
 from .report import REPORT
@@ -29,10 +29,10 @@ pytestmark = [pytest.mark.lab, pytest.mark.full, pytest.mark.timeout(600)]
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    if reason := missing():
+    if reason := missing_requirement():
         pytest.skip(reason)
-    world = LabWorld(f"{LAB_NAME}s", sites=SITES)
-    REPORT.world = world.claims
+    world = LabEnvironment(f"{LAB_NAME}s", sites=SITES)
+    REPORT.world = world.description
     with started(world, tmp_path_factory.mktemp("sites")) as cluster:
         for far in (3, 4):
             world.lab.fabric.slow(far, delay=ONE_WAY_MS)
@@ -41,10 +41,10 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 def test_a_far_site_goes_dark_and_nobody_waits_for_it(whole: Cluster) -> None:
     writer = whole.start_ledger("write", [1, 2, 3], "far", *LOAD)
-    whole.load_goes_on([1, 2, 3])
+    whole.wait_for_writes([1, 2, 3])
     cut = whole.world.poweroff(4)
     time.sleep(8)  # the outage
-    figures = finish(writer, say="stop")
+    figures = finish(writer, stop_line="stop")
     operations = figures.pop("operations")
     assert min(end for _, end, *_ in operations) < cut < max(start for start, *_ in operations)
     stall_s = max(end - start for start, end, *_ in operations)
@@ -74,4 +74,4 @@ def test_the_largest_site_goes_dark_and_all_stays_readable(whole: Cluster) -> No
     assert whole.put(3, "again", 1) == 200
     assert whole.get(1, "again") == (200, value("again", 1, 4096))
     whole.verify(list(NODES), "large")
-    wait_for("every object has its 16 shards", whole.census_is_whole, REPAIR_S, 0.5)
+    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)

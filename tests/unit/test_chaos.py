@@ -12,13 +12,13 @@ from typer.testing import CliRunner
 
 from chaos import nemesis, scenario
 from chaos.faults import FAULTS, Fault, Kind
-from chaos.figures import FIGURES, of_operations
+from chaos.figures import MEASUREMENTS, measure_operations
 from chaos.lab import LabError
-from chaos.nemesis import ACTS, Nemesis, lacking
+from chaos.nemesis import ACTIONS, FaultInjector, unsupported_faults
 from chaos.report import markdown, save
-from chaos.scenario import Scenario, WrongScenario
+from chaos.scenario import InvalidScenario, Scenario
 from chaos.trial import Result
-from chaos.world import LabWorld, LoopbackWorld
+from chaos.world import LabEnvironment, LoopbackEnvironment
 from node.cli.app import app
 
 HEAD = 'title = "x"\nseconds = 5\n'
@@ -27,7 +27,7 @@ HEAD = 'title = "x"\nseconds = 5\n'
 def problems(tmp_path: Path, text: str) -> str:
     path = tmp_path / "mine.toml"
     path.write_text(text)
-    with pytest.raises(WrongScenario) as caught:
+    with pytest.raises(InvalidScenario) as caught:
         scenario.read(str(path))
     return str(caught.value)
 
@@ -44,8 +44,13 @@ def test_every_shipped_scenario_is_right_and_the_laboratory_can_do_it() -> None:
     names = scenario.shipped()
     assert len(names) >= 12
     for name in names:
-        assert not lacking(LabWorld, scenario.read(name).fault), name
-    assert sum(not lacking(LoopbackWorld, scenario.read(name).fault) for name in names) >= 6
+        assert not unsupported_faults(LabEnvironment, scenario.read(name).fault), name
+    assert (
+        sum(
+            not unsupported_faults(LoopbackEnvironment, scenario.read(name).fault) for name in names
+        )
+        >= 6
+    )
     assert {fault.kind for name in names for fault in scenario.read(name).fault} == set(FAULTS)
     figures = (scenario.SHIPPED.parents[1] / "docs/CHAOS.md").read_text()
     assert [n for n in names if f"| {scenario.read(n).title} |" not in figures] == []
@@ -103,10 +108,10 @@ def test_every_fault_ends_also_when_another_cannot_be_done(monkeypatch: pytest.M
         raise OSError("no such wire")
 
     acts = {Kind.KILL: (act("kill"), act("start")), Kind.MUTE: (refuse, act("heal"))}
-    monkeypatch.setattr(nemesis, "ACTS", {**ACTS, Recorder: acts})
+    monkeypatch.setattr(nemesis, "ACTIONS", {**ACTIONS, Recorder: acts})
     world: Any = Recorder()
     faults = [Fault(kind=Kind.KILL, nodes=(2,)), Fault(kind=Kind.MUTE, nodes=(3,))]
-    evil = Nemesis(world, faults)
+    evil = FaultInjector(world, faults)
     evil.start()
     assert world.seen.wait(10)
     with pytest.raises(LabError, match="no such wire"):
@@ -121,13 +126,13 @@ def test_figures_tell_stalls_gaps_and_refusals_apart() -> None:
         (9.0, 9.2, "put", False),
         (9.5, 9.6, "get", True),
     ]
-    found = of_operations(operations, 0.0, 10.0, [(5.0, 10.0)])
+    found = measure_operations(operations, 0.0, 10.0, [(5.0, 10.0)])
     assert found["failed"] == 1 and found["failed_reads"] == 0
     assert found["stall_s"] == pytest.approx(2.0)
     assert found["gap_s"] == pytest.approx(6.8)
     assert found["refusal_s"] == found["settled_s"] == pytest.approx(0.2)
     assert found["p99_before_ms"] == pytest.approx(100)
-    assert set(found) <= set(FIGURES)
+    assert set(found) <= set(MEASUREMENTS)
 
 
 def test_a_report_needs_no_network_and_escapes_what_it_shows(tmp_path: Path) -> None:

@@ -9,8 +9,8 @@ import pytest
 
 from chaos.faults import Fault, Kind
 from chaos.lab import LabError
-from chaos.nemesis import Nemesis
-from chaos.running import HELD, Compose, RunningDev
+from chaos.nemesis import FaultInjector
+from chaos.running import HOLD_FILE, ComposeCluster, RunningDevCluster
 
 DOCKER = """#!/bin/sh
 echo "$@" >>"$LOG"
@@ -23,7 +23,7 @@ esac
 
 def test_a_dev_cluster_without_the_permit_is_left_alone(tmp_path: Path) -> None:
     with pytest.raises(LabError, match="start it with `holdfast dev --allow-chaos`"):
-        RunningDev(tmp_path).up()
+        RunningDevCluster(tmp_path).up()
 
 
 def test_a_pid_that_was_given_anew_is_never_signalled(tmp_path: Path) -> None:
@@ -32,13 +32,13 @@ def test_a_pid_that_was_given_anew_is_never_signalled(tmp_path: Path) -> None:
     (tmp_path / "chaos.json").write_text(json.dumps(permit))
     (tmp_path / "node1").mkdir()
     (tmp_path / "node1" / "pid").write_text("1")  # somebody else's
-    world = RunningDev(tmp_path)
+    world = RunningDevCluster(tmp_path)
     world.up()
     assert world.s3(1) == ("127.0.0.1", 1) and world.pids(1) == []
     world.poweroff(1)
-    assert (tmp_path / "node1" / HELD).exists() and not world.powered(1)
+    assert (tmp_path / "node1" / HOLD_FILE).exists() and not world.powered(1)
     world.down()
-    assert not (tmp_path / "node1" / HELD).exists()
+    assert not (tmp_path / "node1" / HOLD_FILE).exists()
 
 
 @pytest.fixture
@@ -62,16 +62,16 @@ def answer(folder: Path, allowed: str) -> None:
 def test_containers_need_the_label(docker: Path) -> None:
     answer(docker, "no")
     with pytest.raises(LabError, match="ALLOW_CHAOS=yes make up"):
-        Compose().up()
+        ComposeCluster().up()
 
 
 def test_containers_are_killed_paused_and_brought_back(docker: Path) -> None:
     answer(docker, "yes")
-    world = Compose()
+    world = ComposeCluster()
     world.up()
     assert world.credentials.access_key == "u" and world.s3(3) == ("127.0.0.1", 9020)
     faults = [Fault(kind=Kind.KILL, nodes=(2,)), Fault(kind=Kind.FREEZE, nodes=(3,), at=0.01)]
-    evil = Nemesis(world, faults)
+    evil = FaultInjector(world, faults)
     evil.start()
     while len(evil.done) < 2:
         assert not evil.over.wait(0.01)
