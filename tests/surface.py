@@ -1,11 +1,12 @@
-"""What users and programs of Holdfast rely on by its name, as one readable file: tests/golden/surface.txt.
+"""Lists the public surface: commands, settings, routes, metrics, alerts and importable names.
 
-A line is a name and its parts. `!` marks one that has to be given:
+tests/golden/surface.txt has the surface of all releases. Each line is a name and its parts; `!` marks a required
+part:
 
     holdfast node replace: --console --endpoint OLD! NEW!
 
-`python -m tests.surface` prints what today's program has. With `--write` it adds to the file what is new, which is
-done for a release; it takes nothing out. A name that really has to go is taken out by hand, and CHANGELOG.md says so.
+`python -m tests.surface` prints the current surface. `--write` adds new names to the file for a release, and
+removes none. To drop a name, delete its line and record that in CHANGELOG.md.
 """
 
 from __future__ import annotations
@@ -38,13 +39,13 @@ ROOT = Path(__file__).resolve().parents[1]
 FILE = ROOT / "tests" / "golden" / "surface.txt"
 LIBRARIES = ("erasure", "iam", "locks")
 
-Parts = tuple[str, ...]  # in the order of the program where that matters, else sorted
+Parts = tuple[str, ...]  # in declared order where that matters, otherwise sorted
 Section = dict[str, Parts]
 Surface = dict[str, Section]
 
 
 def surface() -> Surface:
-    """Of today's program, each part out of the program's own table."""
+    """Returns the current surface, read from the program's own tables."""
     return {
         "commands": dict(_commands(typer.main.get_command(app), "holdfast")),
         "settings": dict.fromkeys(VARIABLES, ()),
@@ -94,7 +95,7 @@ def _commands(command: Any, path: str) -> Iterator[tuple[str, Parts]]:
 
 
 def _admin(schema: dict[str, Any]) -> Iterator[tuple[str, Parts]]:
-    """Parameters, fields of the body (>) and fields of the answer (<)."""
+    """Yields each admin route with its parameters, request fields (>) and response fields (<)."""
     models = schema["components"]["schemas"]
 
     def fields(of: dict[str, Any], path: str, seen: tuple[str, ...]) -> Iterator[tuple[str, bool]]:
@@ -119,7 +120,7 @@ def _admin(schema: dict[str, Any]) -> Iterator[tuple[str, Parts]]:
             yield from fields(content.get("schema", {}), "", ())
 
     for path, methods in schema["paths"].items():
-        if not path.startswith("/admin/v1"):  # the rest belongs to the console's own pages
+        if not path.startswith("/admin/v1"):  # other routes are internal to the console
             continue
         for method, operation in methods.items():
             parts = {each["name"]: each["required"] for each in operation.get("parameters", ())}
@@ -150,7 +151,7 @@ def _alerts() -> Iterator[tuple[str, Parts]]:
 
 
 def _names() -> Iterator[tuple[str, Parts]]:
-    """What each module of the libraries defines, or offers by its __all__."""
+    """Yields the public names that each library module defines or lists in `__all__`."""
     for library in LIBRARIES:
         package = importlib.import_module(library)
         for found in pkgutil.walk_packages(package.__path__, f"{library}."):
@@ -178,7 +179,7 @@ def _defined(module: ast.Module) -> Iterator[str]:
 
 
 def _parts(value: Any) -> Parts:
-    """Parameters of a function or a class, and what else can be asked of the class."""
+    """Returns the parameters of a function or class, and the public members of a class."""
     if not inspect.isclass(value):
         return _parameters(value) if inspect.isfunction(value) else ()
     members = (
@@ -190,10 +191,10 @@ def _parts(value: Any) -> Parts:
 
 
 def _parameters(of: Any) -> Parts:
-    """Those with a place in their order, then those with a name alone."""
+    """Returns the positional parameters in order, then the keyword-only ones sorted."""
     try:
         parameters = inspect.signature(of).parameters.values()
-    except ValueError:  # errors that take a text, as Python's own
+    except ValueError:  # exceptions with the built-in constructor
         return ()
     required = {each.name: each.default is each.empty for each in parameters}
     placed = [
@@ -205,7 +206,7 @@ def _parameters(of: Any) -> Parts:
     return _marked({name: required[name] for name in (*placed, *named)})
 
 
-# ---- the file ----------------------------------------------------------------------------------------
+# ---- the golden file ----
 def write(surface: Surface) -> str:
     lines = []
     for title, names in surface.items():
@@ -228,7 +229,7 @@ def read(text: str) -> Surface:
 
 
 def broken(then: Surface, now: Surface) -> list[str]:
-    """What somebody who uses `then` would miss, or has to do in another way."""
+    """Returns the changes from `then` to `now` that would break a user."""
     found = []
     for title, names in then.items():
         for name, parts in names.items():
@@ -246,7 +247,7 @@ def broken(then: Surface, now: Surface) -> list[str]:
 
 
 def joined(then: Surface, now: Surface) -> Surface:
-    """`now`, and of `then` what it lacks: a file that is written anew forgets nothing."""
+    """Returns `now` plus everything that only `then` has."""
     result = {title: dict(names) for title, names in then.items()}
     for title, names in now.items():
         section = result.setdefault(title, {})

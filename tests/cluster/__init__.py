@@ -1,1 +1,1 @@
-"""Real processes, real gRPC, real files: the specification's power-off tests and their tools."""
+"""Tests of clusters with real processes, sockets and files, including the specification's power-off tests."""

@@ -1,9 +1,9 @@
-"""Makes what a release leaves in tests/golden/releases: a cluster's drives with one of everything that it stores,
-and beside them what it said of that.
+"""Generates a folder of tests/golden/releases: drives with one of everything that a release stores, and its
+responses.
 
     python -m tests.cluster.golden_drives tests/golden/releases/0.2.0
 
-Two pools of one node each, the second one killed, so that its log holds records.
+The cluster has two pools of one node each. The second node is killed, so that its write-ahead log holds records.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from .neighbours import MIB, content
 NAME = "two-pools"
 FOREVER = "2090-01-01T00:00:00Z"
 KMS = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "papers"}
-# What buckets may name; nothing listens there.
+# Targets that bucket configurations refer to. Nothing listens there.
 SETTINGS = {
     "HOLDFAST_WEBSITE_DOMAIN": "web.example.com",
     "HOLDFAST_WEBHOOKS": "hook=http://127.0.0.1:9/",
@@ -62,11 +62,11 @@ def make(folder: Path, program: Path = ROOT) -> None:
 
 
 def seen(world: DevWorld, keys: dict[str, Key]) -> dict[str, Any]:
-    """All that root and the other account are told by node 1."""
+    """Returns everything that the root and the second account can read from node 1."""
     url = world.s3_url(1)
     found = of_identities(url, keys["root"])
     for who in ("root", "research"):
-        found |= of_account(url, who, keys[who], without="reports")  # grows by itself
+        found |= of_account(url, who, keys[who], without="reports")  # keeps growing
     for bucket in json.loads(world.command("bucket", "list", "--json"))["buckets"]:
         found[f"quota {bucket['name']}"] = [bucket["quota_bytes"], bucket["quota_objects"]]
     return found
@@ -84,8 +84,8 @@ def _grow(world: DevWorld) -> None:
 
 def _added(world: DevWorld) -> bool:
     try:
-        world.command("pool", "add", "--weaker")  # one node is a weak pool
-    except AssertionError:  # the new node is not heard yet
+        world.command("pool", "add", "--weaker")  # a pool of one node tolerates no failure
+    except AssertionError:  # the new node is not online yet
         return False
     return True
 
@@ -161,7 +161,7 @@ def _locked(s3: Any) -> tuple[str, str]:
 
 
 def _settings(world: DevWorld, s3: Any) -> None:
-    """A bucket with everything that can be said of one."""
+    """Creates a bucket with every kind of configuration."""
     at = {"Bucket": "settled"}
     s3.create_bucket(Bucket="reports")
     s3.create_bucket(**at, ObjectOwnership="BucketOwnerPreferred")

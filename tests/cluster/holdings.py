@@ -1,4 +1,4 @@
-"""All that a cluster says of what it holds, to be compared with what it said at another time or by another program."""
+"""Takes snapshots of a cluster's content through its APIs, and compares them across time or releases."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-Key = tuple[str, str]  # id and secret
+Key = tuple[str, str]  # access key and secret key
 Holdings = dict[str, Any]
 
 SETTINGS = {
@@ -49,7 +49,7 @@ def connect(endpoint: str, key: Key, service: str = "s3") -> Any:
 
 
 def ask(call: Callable[..., Any], **arguments: Any) -> Any:
-    """The answer, a body by its digest; a refusal by its code."""
+    """Returns the response, with the SHA-256 digest in place of a body, or the error code."""
     try:
         answer = call(**arguments)
     except ClientError as error:
@@ -61,10 +61,10 @@ def ask(call: Callable[..., Any], **arguments: Any) -> Any:
 
 
 def of_account(endpoint: str, who: str, key: Key, without: str = "") -> Holdings:
-    """Every bucket that this key may list: its settings, versions, delete markers, uploads under way."""
+    """Returns the settings, versions, delete markers and incomplete uploads of every bucket that the key can list."""
     s3, held = connect(endpoint, key), {}
     for bucket in (each["Name"] for each in s3.list_buckets()["Buckets"]):
-        if bucket == without:  # others write to it meanwhile
+        if bucket == without:
             continue
         for name, call in SETTINGS.items():
             held[f"{who} {bucket} {name}"] = ask(getattr(s3, call), Bucket=bucket)
@@ -77,7 +77,8 @@ def of_account(endpoint: str, who: str, key: Key, without: str = "") -> Holdings
                 if isinstance(read, str):
                     read = ask(s3.get_object, **at, **SSE_C)
                 about = [ask(getattr(s3, call), **at) for call in OF_A_VERSION]
-                if isinstance(about[0], dict):  # the first release does not say whose tags they are
+                # 76d3550 does not return the version id with the tags.
+                if isinstance(about[0], dict):
                     about[0].pop("VersionId", None)
                 held[f"{who} {bucket}/{at['Key']} {at['VersionId']}"] = [version, read, *about]
         for upload in s3.list_multipart_uploads(Bucket=bucket).get("Uploads", []):
@@ -88,10 +89,10 @@ def of_account(endpoint: str, who: str, key: Key, without: str = "") -> Holdings
 
 
 def of_identities(endpoint: str, key: Key) -> Holdings:
-    """Users with their policies, groups and keys; the account's own policies; roles."""
+    """Returns the users with their policies, groups and keys, the customer managed policies and the roles."""
     iam, held = connect(endpoint, key, "iam"), {}
     for user in iam.list_users()["Users"]:
-        user.pop("PasswordLastUsed", None)  # changes by looking
+        user.pop("PasswordLastUsed", None)  # changes with every request
         name = {"UserName": user["UserName"]}
         held[f"user {user['UserName']}"] = [
             user,
@@ -111,7 +112,7 @@ def of_identities(endpoint: str, key: Key) -> Holdings:
 
 
 def plain(held: Holdings) -> Holdings:
-    """As JSON has it."""
+    """Converts a snapshot to plain JSON values."""
 
     def text(value: object) -> str:
         return value.astimezone(UTC).isoformat() if isinstance(value, datetime) else str(value)
@@ -120,7 +121,7 @@ def plain(held: Holdings) -> Holdings:
 
 
 def differences(then: Holdings, now: Holdings) -> list[str]:
-    """What is gone, has come up or has changed. An answer may say more than it did, as later releases do."""
+    """Returns the entries that were added, removed or changed. A response may gain fields, as in later releases."""
     appeared = [f"{name}: was not there" for name in now.keys() - then.keys()]
     return sorted(appeared) + list(_changes(then, now, ""))
 

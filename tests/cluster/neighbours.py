@@ -1,5 +1,8 @@
-"""What clients do through two nodes at once, which may run different programs: what one node begins or writes, the
-other ends or reads. Only what the last release does; all of it has to work at the first attempt."""
+"""S3 requests that alternate between two nodes, which may run different releases.
+
+One node reads or completes what the other wrote or began. Every release supports these requests, and each must
+succeed at the first attempt.
+"""
 
 from __future__ import annotations
 
@@ -13,13 +16,13 @@ MIB = 1 << 20
 
 
 def content(seed: str, size: int) -> bytes:
-    """It compresses well, and no block of it is like the next one."""
+    """Returns compressible data in which consecutive blocks differ."""
     piece = hashlib.shake_128(seed.encode()).digest(997)
     return (piece * (size // len(piece) + 1))[:size]
 
 
 def take_turns(one: Any, other: Any, bucket: str) -> None:
-    """Clients of root at two nodes. The bucket is made here, and stays with what is in it."""
+    """Runs the requests with root clients of two nodes. Creates the bucket and leaves its content in place."""
     one.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
     other.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": [{"Key": "made", "Value": "here"}]})
     for writer, reader in ((one, other), (other, one)):
@@ -80,7 +83,7 @@ def _many(writer: Any, reader: Any, bucket: str) -> None:
 
 
 def _order(one: Any, other: Any, bucket: str) -> None:
-    """Writers of one key agree on what is the newest."""
+    """Checks that two writers of one key agree on the order of its versions."""
     at = {"Bucket": bucket, "Key": "turns"}
     versions = []
     for turn in range(10):

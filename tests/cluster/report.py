@@ -1,4 +1,4 @@
-"""Figures of the power-off tests: printed beside limit and aim, kept as JSON to be compared."""
+"""Collects the measurements of the power-off tests, prints them with their limits and saves them as JSON."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ RESULTS = Path(__file__).resolve().parents[2] / "test-results"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Figure:
-    """One measured value; `limit` is the specification's, `aim` our own, both in `unit`."""
+    """One measured value. `limit` comes from the specification, and `aim` is the project's stricter target."""
 
     test: str
     what: str
@@ -40,7 +40,7 @@ class Report:
         limit: float | None = None,
         aim: float | None = None,
     ) -> float:
-        """Keep a figure; the caller asserts the limit."""
+        """Records a value and returns it rounded. The caller asserts the limit."""
         value = round(value, 3)
         made = Figure(test=test, what=what, value=value, unit=unit, limit=limit, aim=aim)
         self.figures.append(made)
@@ -59,7 +59,7 @@ class Report:
         return rows
 
     def save(self) -> Path:
-        """Write test-results/poweroff.json, and a dated copy to compare over time."""
+        """Writes test-results/poweroff.json and a dated copy."""
         RESULTS.mkdir(exist_ok=True)
         text = json.dumps(
             {

@@ -1,4 +1,4 @@
-"""A store in memory with S3's face, that can be told to lie: for tests of the test clients."""
+"""A minimal in-memory S3 server with injectable faults, for tests of the load and verification clients."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from urllib.parse import parse_qs, urlsplit
 
 
 class Store(ThreadingHTTPServer):
-    """A store in memory that can be told to lie."""
+    """Stores objects in memory. `mode` makes it refuse, drop or corrupt some writes."""
 
     daemon_threads = True
 
@@ -21,7 +21,7 @@ class Store(ThreadingHTTPServer):
         self.mode = "honest"
         self.writes = 0
         self.mutex = threading.Lock()
-        self.gate = threading.Event()  # writes wait here while it is clear
+        self.gate = threading.Event()  # writes block while it is clear
         self.gate.set()
 
     @property
@@ -95,7 +95,7 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
 
     def list_page(self, bucket: str, query: dict[str, list[str]]) -> None:
-        """Pages of 100 keys; the token is the last key of the page before."""
+        """Returns up to 100 keys. The continuation token is the last key of the previous page."""
         prefix = f"{bucket}/{query['prefix'][0]}"
         after = query.get("continuation-token", [""])[0]
         keys = sorted(k for k in self.server.objects if k.startswith(prefix) and k > after)

@@ -1,4 +1,4 @@
-"""Wrong queries, documents and keys against the real store: what a store in memory may forgive, drives may not."""
+"""Sends malformed queries and keys to a real node, whose drives may reject what an in-memory store accepts."""
 
 from __future__ import annotations
 

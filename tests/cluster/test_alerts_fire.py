@@ -1,7 +1,7 @@
-"""Alerts for real: a Prometheus scrapes the nodes, their power goes, and it says so; then it is silent again.
+"""Checks with a real Prometheus that alerts fire when nodes lose power and clear afterwards, and runs the runbooks.
 
-In `make test` waiting times are a sixtieth and windows a twelfth of those in alerts.yml; `make test-full` has both as
-they are.
+The short variant divides the `for` durations of alerts.yml by 60 and the windows by 12. `make test-full` also uses
+the unchanged rules.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ TWO_AWAY = {
 
 
 class Prometheus:
-    """One that runs where the clients live."""
+    """A Prometheus server on the clients' network."""
 
     def __init__(self, cluster: Cluster, folder: Path, fold: int) -> None:
         self.cluster = cluster
@@ -122,15 +122,14 @@ def test_nodes_without_power_raise_their_alerts_which_clear_after_their_return(
     for node in (3, 4):
         whole.world.poweron(node)
     finish(writer, stop_line="stop")
-    # A cascade is remembered for a minute by the nodes themselves, whatever the rules say.
+    # The nodes themselves report a cascade for one minute, independently of the rules.
     remembered = {"CascadingFailureDetected"} if limit_s == 60 else set()
     took_s = wait_for("all clear", lambda: prometheus.firing() <= remembered, limit_s * 2)
     REPORT.figure("8 alerts", "all clear after the return", took_s)
 
 
 def test_every_command_of_the_runbooks_runs_on_a_cluster(whole: Cluster) -> None:
-    """Refused, with the reason: to rebuild a good drive, to replicate without rules, to release what nobody holds,
-    to change pools that there are not, and to use Vault without having one."""
+    """Commands that do not apply to a healthy cluster of one pool without replication or Vault must be refused."""
     world, said = whole.world, {}
     with root_s3(world, 1) as s3:
         s3.expect("PUT", "/photos")
@@ -147,7 +146,7 @@ def test_every_command_of_the_runbooks_runs_on_a_cluster(whole: Cluster) -> None
     for words in documents.commands("\n".join([documents.read("docs/ALERTS.md"), *tasks])):
         command = " ".join(words).replace("BUCKET", "photos")
         command = re.sub(r"NODE:PATH|node2:9002/data/disk3", drive, command)
-        if command in said or command.startswith("node "):  # those have test_node_commands.py
+        if command in said or command.startswith("node "):  # see test_node_commands.py
             continue
         argv = [sys.executable, "-m", "node.cli", *command.split()]
         process = world.client(
@@ -167,7 +166,8 @@ def test_every_command_of_the_runbooks_runs_on_a_cluster(whole: Cluster) -> None
             )
         )
         assert process.returncode == int(refused), f"holdfast {command}: {text}"
-        assert text.strip() or command.startswith(("logs", "trace")), command  # nothing went wrong
+        # These may have nothing to print.
+        assert text.strip() or command.startswith(("logs", "trace")), command
         assert "Traceback" not in text and "Usage:" not in text, text
     assert {"status", "heal --pause", "heal --resume", f"drive rebuild {drive}"} <= set(said)
     REPORT.details["runbook commands"] = sorted(said)

@@ -1,4 +1,4 @@
-"""Drives that are full, swapped, foreign or damaged: a message that says which and what to do, and nothing lost."""
+"""Checks that a node names a full, swapped, foreign or damaged drive, gives the remedy and loses no data."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ KIB, MIB = 1024, 1024 * 1024
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[DevWorld]:
-    """One node of four drives, 2+2: everything a drive can do is there, and it starts fast."""
+    """One node with four drives (2+2), which starts quickly and is enough for every drive state."""
     world = DevWorld(nodes=1, drives=4)
     try:
         world.up()
@@ -39,7 +39,7 @@ def whole(world: DevWorld) -> None:
         assert client.get_object(Bucket="bucket", Key=f"k{size}")["Body"].read() == bytes(size)
 
 
-_read = 0  # of the log, when the node was last started
+_read = 0
 
 
 def start(world: DevWorld) -> None:
@@ -49,13 +49,12 @@ def start(world: DevWorld) -> None:
 
 
 def said(world: DevWorld, *words: str) -> bool:
-    """Whether a line of the node's log since its start has all of these."""
     lines = world.log(1)[_read:].splitlines()
     return any(all(word in line for word in words) for line in lines)
 
 
 def refuses_to_serve(world: DevWorld, *words: str) -> None:
-    """The node says these words, and either ends or stays unready."""
+    """Checks that the node logs these words, and then exits or stays unready."""
     start(world)
     world.until(lambda: said(world, *words), f"a line with {words}")
     assert not world.ready(1)
@@ -67,7 +66,7 @@ def refuses_to_serve(world: DevWorld, *words: str) -> None:
 
 
 def leaves_out(world: DevWorld, wrong: Path) -> None:
-    """The node serves without this drive, names it, and gives it no data."""
+    """Checks that the node serves without this drive, logs its name and writes nothing to it."""
 
     def data() -> dict[Path, bytes]:
         files = (wrong / "format.json", *sorted(wrong.glob("shards/*/*")))
@@ -124,7 +123,7 @@ def test_a_directory_with_somebody_elses_files_is_not_written_to(world: DevWorld
     start(world)
     world.until(lambda: said(world, "disk4"), "a line about the drive")
     world.wait_ready(1, what="ready")
-    whole(world)  # three of four are enough to read
+    whole(world)  # three drives are a read quorum
     world.stop(1)
     assert [path.name for path in mine.iterdir()] == ["holiday.jpg"]
     (mine / "holiday.jpg").unlink()
@@ -178,7 +177,7 @@ def test_a_corrupt_catalog_is_reported_and_the_rest_serves(world: DevWorld) -> N
 
 
 def rebuild(world: DevWorld, disk: int) -> None:
-    """The operator's way with a damaged drive: one command, and it is filled and counted whole."""
+    """Rebuilds a damaged drive with the operator's command, and waits until all objects are healthy."""
     node = world.members[0].environment["HOLDFAST_NODE"]
     done = holdfast(world, "drive", "rebuild", f"{node}:{world.drive(1, disk)}")
     assert done.returncode == 0, done.stderr
@@ -270,7 +269,6 @@ def test_volumes_that_do_not_match_the_drives_are_refused(world: DevWorld) -> No
 
 
 def status(world: DevWorld) -> str:
-    """What the operator's command says."""
     found = holdfast(world, "status")
     return found.stdout + found.stderr
 

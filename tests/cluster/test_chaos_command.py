@@ -1,4 +1,4 @@
-"""`holdfast chaos run` as a user runs it: a cluster is started, hurt, judged and cleared away."""
+"""Runs `holdfast chaos run` as a user does: it starts a cluster, injects faults, reports the result and cleans up."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ seconds = 3
 
 
 def test_a_run_ends_with_a_verdict_a_report_and_an_exit_code(tmp_path: Path) -> None:
-    """No request fails and nothing is lost; the one limit that nobody could keep is what the verdict names."""
+    """No request fails and nothing is lost, so the only reported problem is the scenario's impossible limit."""
     (tmp_path / "unfair.toml").write_text(SCENARIO + "failed = 0\nrequests = 1")
     command = [sys.executable, "-m", "node.cli", "chaos", "run", "--out", str(tmp_path / "out")]
     environ = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}

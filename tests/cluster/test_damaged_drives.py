@@ -1,7 +1,7 @@
-"""Drives whose files are damaged or old, on real file systems: clients get what is right, and the cluster gets whole.
+"""Checks that clients get correct data and redundancy is restored after drive files are corrupted or rolled back.
 
-Each kind of damage is done to the drives of one or two nodes without power, which then start again. Deletes whose
-tombstones are gone, and writes under way, are in tests/sim/test_sim_forgotten.py.
+Each case damages the drives of one or two killed nodes and restarts them. tests/sim/test_sim_forgotten.py covers
+collected tombstones and writes in flight.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ def world() -> Iterator[DevWorld]:
 
 
 def cut_power(world: DevWorld, node: int) -> None:
-    """The node and the processes of its drives end at the same moment: none of them has time to tidy up."""
+    """Kills the node and its drive processes together, so that none of them can shut down cleanly."""
     world.signal(node, signal.SIGSTOP)
     paths = {str(world.drive(node, drive)).encode() for drive in range(1, 5)}
     for process in Path("/proc").glob("[0-9]*/cmdline"):
@@ -113,7 +113,6 @@ def cut_power(world: DevWorld, node: int) -> None:
 
 
 def holdfast(world: DevWorld, *words: str) -> subprocess.CompletedProcess[str]:
-    """A command at node 1, however it ends."""
     member = world.members[0]
     asked = (*NODE_COMMAND[:-1], *words, "--endpoint", member.s3)
     environment = member.environment
@@ -161,7 +160,7 @@ def test_clients_get_what_is_right_and_the_cluster_gets_whole(
     helped: set[str] = set()
 
     def is_whole() -> bool:
-        """The commands that `status` names are run as they stand there."""
+        """Checks the data, runs the commands that `status` suggests, and returns whether all objects are healthy."""
         assert listed(client) == right
         assert read(client, "replaced7") == b"new"
         for command in re.findall("`holdfast (drive [^`]*)`", holdfast(world, "status").stdout):

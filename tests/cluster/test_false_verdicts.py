@@ -1,6 +1,6 @@
-"""Full load is not death: nobody is taken for dead on a machine that has no idle moment.
+"""Checks that no node is declared offline on a fully loaded machine.
 
-An hour in `make test-full`; FULL_LOAD_S changes it.
+Runs for an hour in `make test-full`, or for FULL_LOAD_S seconds.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def world() -> Iterator[DevWorld]:
 
 
 def losses(world: DevWorld, *nodes: int) -> Counter[str]:
-    """How often these nodes took each other one for dead."""
+    """Returns how often these nodes declared each peer offline."""
     found: Counter[str] = Counter()
     for node in nodes:
         for labels, value in samples(world.metrics(node), "holdfast_peer_lost_total"):
@@ -51,7 +51,7 @@ def losses(world: DevWorld, *nodes: int) -> Counter[str]:
 def test_nobody_is_taken_for_dead_under_full_load(world: DevWorld) -> None:
     world.client().create_bucket(Bucket="s3load")
     before = losses(world, *world.numbers)
-    assert len(before) == 12  # each of four nodes counts three others
+    assert len(before) == 12  # four nodes with three peers each
     loads = [
         subprocess.Popen(
             [sys.executable, "-m", "bench.s3load", "--op", "mixed", "--prepare", "--verify",
@@ -74,5 +74,5 @@ def test_nobody_is_taken_for_dead_under_full_load(world: DevWorld) -> None:
     assert not false
     assert all(load["ops"] > 0 for load in done)
 
-    world.signal(4, signal.SIGSTOP)  # and a true one is counted
+    world.signal(4, signal.SIGSTOP)  # a real failure must be counted
     world.until(lambda: (losses(world, 1) - before).total() == 1, "the loss of node 4", 30)

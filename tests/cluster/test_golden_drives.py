@@ -1,7 +1,7 @@
-"""Drives that a release has written open in today's program with all that they held, and go on from there.
+"""Checks that the current version opens the drives of each release, returns the same data and accepts new writes.
 
-Each folder of tests/golden/releases has the drives of small clusters (drives.tar.gz), and beside them what the release
-itself answered when they were made, with its keys. golden_drives.py makes such a folder.
+Each folder of tests/golden/releases has the drives of small clusters (drives.tar.gz) and, for each cluster, its
+test credentials and the responses of that release. golden_drives.py generates such a folder.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def world(facts: dict[str, Any], tmp_path_factory: pytest.TempPathFactory) -> It
 
 
 def unpack(path: Path, folder: Path, world: DevWorld) -> None:
-    """The drives in the place of the new cluster's. Their nodes listen at other ports, and a port is part of a name."""
+    """Replaces the new cluster's drives with the archived ones, and updates the ports in their node names."""
     with tarfile.open(path.with_name("drives.tar.gz")) as archive:
         archive.extractall(folder, filter="data")
     for node in world.numbers:

@@ -1,4 +1,4 @@
-"""Users while nodes come and go: a start at which no quorum answers, and a new cluster secret node by node."""
+"""Checks that users stay known when a node starts without a quorum and when the cluster secret is rotated."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def key(world: DevWorld) -> tuple[str, str]:
 
 
 def listing(world: DevWorld, node: int, key: tuple[str, str]) -> str:
-    """ListBuckets as this user: the error's code, "" when it went well."""
+    """Calls ListBuckets with this key. Returns the error code, or "" on success."""
     config = Config(retries={"total_max_attempts": 1}, connect_timeout=5, read_timeout=30)
     client: Any = boto3.client(
         "s3",
@@ -101,7 +101,7 @@ def test_no_secret_is_in_process_lists_logs_or_metrics(
     secrets = {CREDENTIALS.password, CREDENTIALS.cluster_secret, key[1], key[1][::-1]}
     told = {str(member.log): member.log.read_text() for member in world.members}
     for commands in Path("/proc").glob("[0-9]*/cmdline"):
-        with suppress(OSError):  # it has ended meanwhile
+        with suppress(OSError):  # the process has exited
             told[str(commands)] = commands.read_text(errors="replace")
     told["metrics"] = world.metrics(1)
     assert not [place for place, text in told.items() if any(each in text for each in secrets)]
@@ -109,7 +109,7 @@ def test_no_secret_is_in_process_lists_logs_or_metrics(
 
 def test_a_lone_node_knows_its_users(world: DevWorld, key: tuple[str, str]) -> None:
     assert listing(world, 2, key) == ""
-    # All six are alike once the last change has reached every drive.
+    # The six copies are identical once the last change has reached every drive.
     world.until(
         lambda: (
             len(found := [c for n in world.numbers for c in copies(world, n)]) == 6
@@ -126,7 +126,7 @@ def test_a_lone_node_knows_its_users(world: DevWorld, key: tuple[str, str]) -> N
         lambda: _knows_all_but_the_drives(health(world, 2)["reasons"]),
         "node 2 to know the identities, and that it lacks drives",
     )
-    # Who is wrong is told so, which only a node does that knows; who is right hears of the quorum.
+    # Only a node that knows the key can reject a wrong signature. Other requests fail for lack of a quorum.
     assert listing(world, 2, (key[0], "x" * len(key[1]))) == "SignatureDoesNotMatch"
     assert listing(world, 2, key) in ("ServiceUnavailable", "SlowDown")
     assert listing(world, 2, ("HFUNKNOWNKEY", key[1])) in ("ServiceUnavailable", "SlowDown")
@@ -137,7 +137,7 @@ def test_a_lone_node_knows_its_users(world: DevWorld, key: tuple[str, str]) -> N
 
 
 def _restart_each(world: DevWorld, key: tuple[str, str], **settings: str) -> None:
-    """One node after the other; after each, all hear each other and the user gets in everywhere."""
+    """Restarts the nodes in turn. After each restart, all nodes must be online and accept the user."""
     world.settings = settings
     for node in world.numbers:
         world.stop(node)

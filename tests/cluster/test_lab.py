@@ -1,4 +1,4 @@
-"""The laboratory proves its own claims: without these the power-off tests would prove nothing."""
+"""Verifies the faults that the laboratory injects, because the power-off tests depend on them."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def built() -> Iterator[Lab]:
 
 @pytest.fixture
 def lab(built: Lab) -> Lab:
-    """The lab with every node powered, running and reachable."""
+    """The laboratory with every node powered, running and reachable."""
     built.fabric.heal()
     for node in built.nodes:
         if not built.context.powered(node):
@@ -78,7 +78,7 @@ def established(sock: socket.socket) -> bool:
 
 
 class Sniffer:
-    """Frames a host receives from one node, as TCP flags (None for a frame that is not TCP)."""
+    """Captures the Ethernet frames that a host receives from one node."""
 
     def __init__(self, lab: Lab, host: int | str, node: int) -> None:
         self.mac = bytes([2, 0, 0, 0, 0, 10 + node])
@@ -88,7 +88,7 @@ class Sniffer:
         self.sock.setblocking(False)
 
     def flags(self, ports: set[int] | None = None) -> list[int | None]:
-        """TCP flags by frame; with `ports` only of frames to these ports of ours."""
+        """Returns each frame's TCP flags, or None if it is not TCP. `ports` selects frames by destination port."""
         out: list[int | None] = []
         with contextlib.suppress(BlockingIOError):
             while True:
@@ -127,10 +127,10 @@ def test_poweroff_is_silent_and_the_returned_node_resets_old_connections(lab: La
     lab.poweron(2)
     lab.wait_port(2, 9000)
     sock.settimeout(10)
-    with pytest.raises(ConnectionResetError):  # the new kernel knows no such connection
+    with pytest.raises(ConnectionResetError):  # the new kernel does not know the connection
         sock.recv(10)
     assert not [f for f in sniffer.flags(ports) if f and f & 1], "a FIN of the dead host escaped"
-    assert established(idle)  # it still believes: only a keepalive or a deadline can tell
+    assert established(idle)  # only a keepalive or a timeout can detect the loss
     for each in (sock, idle, sniffer.sock):
         each.close()
 
@@ -153,10 +153,10 @@ def test_unsynced_data_is_lost_and_synced_data_kept_at_poweroff(lab: Lab) -> Non
     with open(drive / "synced", "ab") as handle:
         handle.write(b"tail")
     write(drive / "renamed.tmp", b"n", sync=False)
-    os.rename(drive / "renamed.tmp", drive / "renamed")  # the classic missing fsync
+    os.rename(drive / "renamed.tmp", drive / "renamed")  # no fsync before or after
     write(drive / "unsynced", b"u" * 100_000, sync=False)
     lab.poweroff(1)
-    assert os.listdir(drive) == []  # nothing mounted
+    assert os.listdir(drive) == []  # nothing is mounted
     lab.poweron(1)
     assert (drive / "synced").read_bytes() == b"s" * 100_000
     assert sorted(os.listdir(drive)) == ["lost+found", "synced"]
@@ -212,7 +212,7 @@ def test_a_slow_link_stays_slow_over_a_power_cycle(lab: Lab) -> None:
     with connect(lab, 2) as sock:
         begun = time.monotonic()
         echo(sock)
-        assert time.monotonic() - begun >= 0.2  # there and back
+        assert time.monotonic() - begun >= 0.2  # round trip
     lab.fabric.unslow(2)
 
 
@@ -223,14 +223,14 @@ def test_drive_faults_reach_the_file_system(lab: Lab) -> None:
     with pytest.raises(OSError) as failed:
         (drive / "a").read_bytes()
     assert failed.value.errno == errno.EIO
-    write(lab.drives.path(2, 2) / "b", b"neighbour")  # the other drives are fine
+    write(lab.drives.path(2, 2) / "b", b"neighbour")  # the other drives still work
     lab.drives.ok(2, 1)
     assert (drive / "a").read_bytes() == b"a" * 50_000
     lab.drives.lie(2, 1)
     with open(drive / "a", "r+b") as handle:
         handle.write(b"new")
         handle.flush()
-        os.fsync(handle.fileno())  # "succeeds"
+        os.fsync(handle.fileno())  # reports success
     lab.drives.drop_caches(2, 1)
     assert (drive / "a").read_bytes() == b"a" * 50_000
     lab.drives.ok(2, 1)

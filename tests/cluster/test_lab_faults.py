@@ -1,6 +1,7 @@
-"""A running cluster under load while a link, a node or a drive is sick: nothing fails, nothing is lost.
+"""Injects link, node and drive faults into a cluster under load, and checks that no request fails and no data is
+lost.
 
-Needs the laboratory: links that lose or delay packets, drives that hang, rot, fill up, are swapped or emptied.
+These tests need the laboratory.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ LOAD = ["--seconds", "120", "--rate", "90", "--conns", "12", "--timeout", "20"]
 
 @pytest.fixture
 def lab(whole: Cluster) -> Iterator[Lab]:
-    """The laboratory of the shared cluster; whatever a test made sick is well again after it."""
+    """The laboratory of the shared cluster. Clears all faults after the test."""
     if not isinstance(whole.world, LabEnvironment):
         pytest.skip("only the laboratory can do this")
     lab = whole.world.lab
@@ -58,7 +59,7 @@ def ride_out(
     heal: Callable[[], Any],
     hold_s: float = 6.0,
 ) -> dict[str, Any]:
-    """Load through some nodes while something is sick: no request fails, nothing acknowledged is lost."""
+    """Applies a fault while clients use the nodes `through`. No request may fail and no acknowledged write be lost."""
     writer = cluster.start_ledger("write", through, name, *LOAD)
     cluster.wait_for_writes(through)
     fault()
@@ -92,7 +93,7 @@ def ride_out(
 
 
 def test_a_client_whose_node_dies_goes_on_at_another(whole: Cluster, lab: Lab) -> None:
-    """Each write is tried at node 4, and at once again at node 1 when that fails: the same key, the same value."""
+    """Each write goes to node 4. If that fails, it is repeated immediately at node 1 with the same key and value."""
     acknowledged: dict[str, int] = {}
     slowest_s = 0.0
     cut = time.monotonic() + 2.0
@@ -103,7 +104,7 @@ def test_a_client_whose_node_dies_goes_on_at_another(whole: Cluster, lab: Lab) -
         key = f"mover/{number % 10}"
         body = value(key, number, 4096)
         if not off and time.monotonic() >= cut:
-            # Under way when the power goes: its lock and half of its work stay behind.
+            # This write is in flight at the power cut, and leaves its lock and partial data behind.
             with root_s3(whole.world, 4, timeout_s=0.05) as s3, contextlib.suppress(WireError):
                 s3.call("PUT", f"/{BUCKET}/{key}", body=body)
             cut, off = whole.world.poweroff(4), True
@@ -121,7 +122,7 @@ def test_a_client_whose_node_dies_goes_on_at_another(whole: Cluster, lab: Lab) -
 
 def test_a_one_way_cut_costs_no_request_of_the_others(whole: Cluster, lab: Lab) -> None:
     def cut() -> None:
-        lab.fabric.partition("4>1,2,3")  # it hears them, they do not hear it
+        lab.fabric.partition("4>1,2,3")  # node 4 receives packets, but its own are dropped
         began = time.monotonic()
 
         def opened() -> bool:
@@ -141,13 +142,13 @@ def test_a_one_way_cut_costs_no_request_of_the_others(whole: Cluster, lab: Lab) 
 
 
 def test_lost_packets_cost_no_request_of_the_others(whole: Cluster, lab: Lab) -> None:
-    """30 % of all frames to and from node 4."""
+    """Drops 30 % of the frames to and from node 4."""
     sick = lambda: lab.fabric.slow(4, loss=30)  # noqa: E731
     ride_out(whole, "loss", [1, 2, 3], sick, lambda: lab.fabric.unslow(4), hold_s=8.0)
 
 
 def test_a_slow_link_costs_no_request_of_the_others(whole: Cluster, lab: Lab) -> None:
-    """Half a second more, each way."""
+    """Adds 500 ms in each direction."""
     sick = lambda: lab.fabric.slow(4, delay=500)  # noqa: E731
     ride_out(whole, "delay", [1, 2, 3], sick, lambda: lab.fabric.unslow(4), hold_s=8.0)
 
@@ -182,7 +183,7 @@ def test_a_drive_that_hangs_in_the_kernel_costs_no_request(whole: Cluster, lab: 
 
 
 def state_of(cluster: Cluster, lab: Lab, node: int, drive: int) -> float | None:
-    """The drive's state as its node exports it; 0: online, 6: condemned."""
+    """Returns the drive's `holdfast_drive_state` metric, which is 0 if it is online."""
     path = str(lab.drives.path(node, drive))
     found = samples(cluster.observer.metrics(node), "holdfast_drive_state")
     return next((value for labels, value in found if labels.get("drive") == path), None)
@@ -194,7 +195,7 @@ def state_of(cluster: Cluster, lab: Lab, node: int, drive: int) -> float | None:
 def test_a_drive_that_fails_its_syncs_costs_no_request_and_comes_back(
     whole: Cluster, lab: Lab, how: str
 ) -> None:
-    """Below the file system: one block write fails, all of them do, or the file system turns read-only."""
+    """Faults in the block device: one write fails, all writes fail, or the file system becomes read-only."""
     node, drive = 3, 2
     mark = whole.world.log_path(node).stat().st_size
     said = b"read back from the device after a failed sync"
@@ -202,7 +203,7 @@ def test_a_drive_that_fails_its_syncs_costs_no_request_and_comes_back(
     def out() -> bool:
         if state_of(whole, lab, node, drive) not in (0, None):
             return True
-        if how == "once":  # until one hits what somebody waits for, and not the file system's own
+        if how == "once":  # repeat until the failed write belongs to the drive process
             lab.drives.fail_writes(node, drive)
         return False
 
@@ -216,7 +217,7 @@ def test_a_drive_that_fails_its_syncs_costs_no_request_and_comes_back(
     def well() -> None:
         if how != "once":
             assert state_of(whole, lab, node, drive) != 0
-        lab.drives.ok(node, drive)  # the one write may have been the file system's own after all
+        lab.drives.ok(node, drive)  # a failure may still be pending
 
     ride_out(whole, f"sync-{how}", list(NODES), sick, well)
     took_s = wait_for("the drive counts again", lambda: state_of(whole, lab, node, drive) == 0, 60)
@@ -240,7 +241,7 @@ def test_rotten_shards_and_headers_are_read_around_and_repaired(whole: Cluster, 
     assert len(mine) == 16
     right = {path: path.read_bytes() for _, _, path in mine}
     bodies = []
-    for number, (node, drive, path) in enumerate(mine[::2]):  # as many as there is parity
+    for number, (node, drive, path) in enumerate(mine[::2]):  # as many as there are parity shards
         name = str(path.relative_to(lab.drives.path(node, drive)))
         if number % 4:
             bodies.append(path)
@@ -253,7 +254,7 @@ def test_rotten_shards_and_headers_are_read_around_and_repaired(whole: Cluster, 
             lab.drives.drop_caches(node, drive)
 
     def mended() -> bool:
-        for node in NODES:  # repair sees what readers met, and each meets its own node's shards
+        for node in NODES:  # reads detect corruption, and prefer local shards
             assert whole.get(node, key) == (200, value(key, 1, size))
         return all(path.read_bytes() == right[path] for path in bodies)
 
@@ -267,7 +268,7 @@ def shard_files(lab: Lab, node: int, drive: int) -> list[Path]:
 
 @pytest.mark.full
 def test_a_rotten_catalog_is_left_alone_and_costs_nothing(whole: Cluster, lab: Lab) -> None:
-    """Records rot: one bit in each file of a drive's catalog that holds rows, while its node is down."""
+    """Flips one bit in each data file of a drive's catalog while its node is stopped."""
     load = ["--seconds", "3", "--rate", "60", "--conns", "4"]
     assert whole.ledger("write", list(NODES), "records", *load)["failed"] == 0
     lab.term(4)
@@ -305,7 +306,7 @@ def test_a_replaced_drive_is_filled_under_load(whole: Cluster, lab: Lab) -> None
     took_s = wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
     REPORT.figure("7 replaced", "census whole, after the load, in", took_s)
     whole.world.poweroff(1, 2)
-    whole.verify([3, 4], "old")  # the new drive does its part
+    whole.verify([3, 4], "old")  # needs the shards of the new drive
 
 
 @pytest.mark.full
@@ -355,7 +356,7 @@ def test_drives_swapped_between_nodes_are_never_written_to(whole: Cluster, lab: 
 
 
 def swap_contents(one: Path, two: Path) -> None:
-    """The files of two drives that nobody uses change places."""
+    """Exchanges the files of two unused drives."""
     aside = one.parent.parent.parent / "swap-aside"
     aside.mkdir()
     for source, target in ((one, aside), (two, one), (aside, two)):
@@ -367,14 +368,14 @@ def swap_contents(one: Path, two: Path) -> None:
 
 
 def test_full_drives_refuse_writes_let_go_and_tear_nothing(whole: Cluster, lab: Lab) -> None:
-    """Eight of sixteen drives fill up under load: fewer than a write needs, enough for reads and deletes."""
+    """Eight of sixteen drives fill up under load, which leaves a quorum for reads and deletes but not for writes."""
     load = [*LOAD, "--large-every", "2", "--large", str(2 * MIB)]
     writer = whole.start_ledger("write", list(NODES), "full", *load)
     whole.wait_for_writes(list(NODES), 20)
     for node in (3, 4):
         for drive in DRIVES:
             lab.drives.full(node, drive, leave=4 * MIB)
-    time.sleep(5.0)  # the length of the fault
+    time.sleep(5.0)  # duration of the fault
     figures = finish(writer, stop_line="stop")
     assert figures["wrong"] == []
     odd = [f for f in figures["failures"] if not f["why"].startswith(("503", "507"))]

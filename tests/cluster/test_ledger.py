@@ -1,4 +1,4 @@
-"""The ledger and the upload client find what they are there to find: shown on a broken store."""
+"""Checks against a faulty S3 server that the ledger and upload clients detect lost and corrupt data."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def run_ledger(store: Store, verb: str, journal: Path, *argv: str) -> dict[str, 
     common = ["--endpoints", store.endpoint, "--journal", str(journal), "--conns", "3"]
     with client("ledger", verb, *common, "--large", "100000", "--slots", "4", *argv) as process:
         assert process.stdout is not None
-        out = process.stdout.read()  # its standard input stays open: closing it would stop it
+        out = process.stdout.read()  # closing its standard input would stop it
     return json.loads(out)
 
 
@@ -44,7 +44,7 @@ def test_an_honest_store_passes(store: Store, tmp_path: Path) -> None:
     journal = tmp_path / "journal"
     figures = run_ledger(store, "write", journal, "--seconds", "1", "--rate", "150")
     assert figures["failed"] == 0 and figures["wrong"] == []
-    assert 20 < sum(figures["ok"].values()) <= 170  # paced
+    assert 20 < sum(figures["ok"].values()) <= 170  # rate-limited
     assert set(figures["ok"]) >= {"put", "get"}
     back = run_ledger(store, "verify", journal)
     assert back == {"keys": figures["keys"], "wrong": [], "failed": 0, "failures": []}
@@ -86,7 +86,8 @@ def test_a_value_seen_and_gone_is_found() -> None:
     slot.acked(1)
     slot.outcome_unknown(2)
     assert slot.check_read(200, value("k", 1, 10)) is None
-    assert slot.check_read(200, value("k", 2, 10)) is None  # the unknown write took effect
+    # The write of unknown outcome took effect.
+    assert slot.check_read(200, value("k", 2, 10)) is None
     assert "stale version 1" in str(slot.check_read(200, value("k", 1, 10)))
     assert "damaged" in str(slot.check_read(200, value("k", 2, 10)[:-1] + b"\0"))
     assert "another key" in str(slot.check_read(200, value("j", 2, 10)))
@@ -114,7 +115,7 @@ def test_a_stall_shows_as_a_gap_and_the_ledger_stops_when_told(
     wait_for("ten writes", lambda: store.writes >= 10, 60, 0.01)
     store.gate.clear()
     begun = time.monotonic()
-    time.sleep(0.8)  # the stall that is to be measured
+    time.sleep(0.8)  # the stall to be measured
     held = time.monotonic() - begun
     store.gate.set()
     out, _ = process.communicate("stop\n", timeout=30)

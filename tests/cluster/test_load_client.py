@@ -1,4 +1,4 @@
-"""The load client counts what happened, compares bytes, and reads the servers' CPU."""
+"""Checks that the load client counts requests, compares bytes and measures the servers' CPU time."""
 
 from __future__ import annotations
 

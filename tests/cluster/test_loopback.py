@@ -1,4 +1,4 @@
-"""The loopback world keeps its claim too: a node without power is silent, in both directions."""
+"""Checks that the loopback proxy makes a powered-off node unresponsive in both directions, without FIN or RST."""
 
 from __future__ import annotations
 
@@ -13,8 +13,7 @@ from chaos.world import S3_PORT, LoopbackEnvironment
 
 pytestmark = pytest.mark.timeout(120)
 
-# A node that echoes, and that keeps a connection to the next node's S3 port alive: whatever that
-# one's kernel says when a node dies is printed.
+# An echo server that also keeps a connection to the port TALK_TO. It prints how each incoming connection ends.
 SERVER = r"""
 import os, socket, sys, threading, time
 host, _, port = os.environ["HOLDFAST_S3_LISTEN"].rpartition(":")
@@ -52,12 +51,12 @@ while True:
 @pytest.fixture
 def world() -> Iterator[LoopbackEnvironment]:
     world = LoopbackEnvironment([sys.executable, "-I", "-S", "-c", SERVER])
-    world.extra_env["TALK_TO"] = str(world.s3(1)[1])  # all nodes talk to node 1
+    world.extra_env["TALK_TO"] = str(world.s3(1)[1])  # all nodes connect to node 1
     try:
         world.up()
         for node in (1, 2, 4):
             wait_for(world, node, "listening")
-        wait_for(world, 4, "talks")  # a node that nobody is connected to leaves nothing to be heard
+        wait_for(world, 4, "talks")  # the test needs this connection
         yield world
     finally:
         world.down()
@@ -91,18 +90,18 @@ def test_a_cut_is_silent_for_the_client_and_for_the_peers(world: LoopbackEnviron
         assert echo(to2, b"ping")
         world.poweroff(4)
         assert not world.powered(4)
-        assert not echo(old, b"anyone?", 0.5)  # neither an answer nor an end
+        assert not echo(old, b"anyone?", 0.5)  # neither a response nor a close
         assert echo(to2, b"ping"), "the others go on"
         with socket.create_connection(world.s3(4), timeout=1) as new:
             assert not echo(new, b"anyone?", 0.5)
-        time.sleep(0.3)  # the time in which nothing may arrive
+        time.sleep(0.3)  # nothing may arrive during this time
         assert "RST" not in world.log_path(1).read_text()
         assert "FIN" not in world.log_path(1).read_text()
         world.poweroff(3)
         world.poweron(4)
         wait_for(world, 4, "listening", 2)
-        wait_for(world, 1, "RST")  # node 1 hears of node 4's old connection only now
-        assert world.log_path(1).read_text().count("RST") == 1  # and of node 3's still nothing
+        wait_for(world, 1, "RST")  # only now does node 1 learn that the old connection is gone
+        assert world.log_path(1).read_text().count("RST") == 1  # still nothing from node 3
         with pytest.raises(ConnectionResetError):
             echo(old, b"anyone?")
         with socket.create_connection(world.s3(4)) as again:

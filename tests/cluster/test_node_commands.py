@@ -1,4 +1,4 @@
-"""`holdfast node restart` and `stop`, against real processes that nobody supervises."""
+"""Runs `holdfast node restart` and `holdfast node stop` against node processes that have no supervisor."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def world() -> Iterator[DevWorld]:
 
 
 class Writer(threading.Thread):
-    """Repeats on another node what one refuses, as clients of a cluster do."""
+    """Writes continuously, and retries a failed request on another node."""
 
     def __init__(self, world: DevWorld) -> None:
         super().__init__()
@@ -53,14 +53,14 @@ class Writer(threading.Thread):
 
 
 def open_files(world: DevWorld, node: int) -> set[str]:
-    """Sockets and pipes of a node's process, which have names that are never used again."""
+    """Returns the sockets and pipes of a node's process. Their names are never reused."""
     folder = f"/proc/{world.processes[node].pid}/fd"
     found = set()
     for name in os.listdir(folder):
         try:
             found.add(os.readlink(f"{folder}/{name}"))
         except FileNotFoundError:
-            continue  # closed meanwhile
+            continue  # closed since the listing
     return {each for each in found if each.startswith(("socket:", "pipe:"))}
 
 
@@ -85,7 +85,7 @@ def test_all_nodes_are_restarted_in_their_processes_while_clients_write(world: D
 
 def test_a_stopped_node_ends_well_and_the_next_is_refused(world: DevWorld) -> None:
     name = world.members[2].environment["HOLDFAST_NODE"]
-    world.wait_ready(3, what="cluster?maintenance=true")  # the last one was restarted a moment ago
+    world.wait_ready(3, what="cluster?maintenance=true")  # the previous test restarted every node
     assert "has stopped" in world.command("node", "stop", name)
     assert world.processes.pop(3).wait(15) == 0
     other = world.members[1].environment["HOLDFAST_NODE"]

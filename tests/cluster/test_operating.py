@@ -1,4 +1,4 @@
-"""What operators do with a whole cluster from their shell, against real processes."""
+"""Tests support reports, declarative configuration and the audit log on a real cluster."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from .dev_world import CREDENTIALS, DevWorld
 pytestmark = pytest.mark.timeout(300)
 
 AUDIT = Path(tempfile.mkdtemp(prefix="holdfast-audit-")) / "audit.jsonl"  # of both nodes
-NOBODY = socket.socket()  # has a port, and never listens
+NOBODY = socket.socket()  # reserves a port and never listens
 NOBODY.bind(("127.0.0.1", 0))
 HOOK_PASSWORD, HOOK_PATH, REMOTE_SECRET = "hook/pass+word", "T0KEN-of-a-hook", "remote+secret/value"
 
@@ -56,7 +56,6 @@ def world() -> Iterator[DevWorld]:
 
 
 def holdfast(world: DevWorld, *words: str, cwd: Path | None = None) -> SimpleNamespace:
-    """The command in this very process: to start one for each takes longer than all that they do."""
     environ = {
         **{k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")},
         "HOLDFAST_ENDPOINT": world.s3_url(1),
@@ -91,7 +90,7 @@ def test_a_report_has_every_node_and_no_secret(world: DevWorld, tmp_path: Path) 
             ]
         },
     )
-    client.put_object(Bucket="reported", Key="k", Body=b"x")  # nobody takes the event
+    client.put_object(Bucket="reported", Key="k", Body=b"x")  # the event cannot be delivered
     with pytest.raises(ClientError):
         client.get_object(Bucket="reported", Key="missing")
 
@@ -175,7 +174,7 @@ def test_a_file_makes_users_and_buckets_once_and_comes_out_again(
     plan = apply("--dry-run").splitlines()
     assert "make user zoe" in plan and "set lifecycle of bucket photos" in plan
     assert SECRET not in "".join(plan)
-    assert apply("--dry-run").splitlines() == plan  # it has changed nothing
+    assert apply("--dry-run").splitlines() == plan  # the dry run changed nothing
     assert apply().splitlines() == plan[:-1]
     assert apply() == "Everything is so already.\n"
 
@@ -279,7 +278,7 @@ def test_the_audit_log_says_who_did_what_by_every_door(world: DevWorld) -> None:
 
 
 def test_a_report_names_the_node_that_is_gone(world: DevWorld, tmp_path: Path) -> None:
-    """The last one: it is gone for good."""
+    """Must run last, because it does not restart the node."""
     world.kill(2)
     done = holdfast(world, "support", "report.tar.gz", cwd=tmp_path)
     gone = world.members[1].environment["HOLDFAST_NODE"]

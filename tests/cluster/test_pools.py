@@ -1,6 +1,6 @@
-"""A cluster is upgraded, taken back, grown, drained and shrunk while clients write, and nothing acknowledged is lost.
+"""Upgrades, downgrades, expands, drains and shrinks a cluster under load, and replaces a failed node.
 
-There is no older release to start from: nodes held at feature level 1 stand in for it. They write what it wrote.
+Nodes limited to feature level 1 represent an older release, because they write the same formats.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def test_a_cluster_changes_its_program_and_all_of_its_nodes_under_load(
     world.client(1).create_bucket(Bucket="ledger")
     first = Ledger(world, tmp_path / "first", *old)
     writing = first.write()
-    # The new program node by node, back again, and for good.
+    # Upgrade node by node, downgrade one node, and upgrade again.
     world.settings = {}
     roll(world, old)
     assert pools(world, 1)["feature_level"] == 2 and formats(world, old) == {1}
@@ -74,7 +74,7 @@ def test_a_cluster_changes_its_program_and_all_of_its_nodes_under_load(
     assert formats(world, range(1, 7)) == {2}
     result = json.loads(writing.communicate("stop\n", timeout=60)[0])
     assert result["wrong"] == [] and result["ok"]["put"] > 100
-    # Everything goes to the new nodes, which other clients use meanwhile.
+    # Move all objects to the new nodes while clients use them.
     second = Ledger(world, tmp_path / "second", *new)
     second.common += ["--prefix", "more/"]
     writing = second.write()
@@ -123,7 +123,7 @@ def test_a_dead_node_is_replaced_by_one_of_another_name(world: DevWorld) -> None
 
 
 def _replaced(world: DevWorld, old: str, new: str) -> bool:
-    """It is refused for some seconds, in which the old node may still live."""
+    """The command is refused for some seconds, during which the old node might still be running."""
     return _done(world, "node", "replace", old, new)
 
 

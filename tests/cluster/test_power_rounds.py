@@ -1,7 +1,6 @@
-"""Power fails at random moments, round after round: what was acknowledged is there, bit-exact, and every shard too.
+"""Cuts power at random times, and checks after each round that all acknowledged writes and all shards are intact.
 
-The moments come from a seed that is printed and kept with the figures; POWER_SEED repeats a run's choices
-(not its timing: the machine's own is part of it).
+The seed is printed and saved with the measurements. POWER_SEED repeats the choices of a run, but not its timing.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ def seed() -> str:
 
 
 def one_round(cluster: Cluster, rng: random.Random, journal: str, count: int) -> dict[str, Any]:
-    """`count` nodes lose power at once, under load on all nodes, and return in any order."""
+    """Cuts the power of `count` nodes simultaneously under load, and restores it in random order."""
     world = cluster.world
     victims = rng.sample(list(NODES), count)
     load = [*LOAD, "--seed", journal]
@@ -71,7 +70,7 @@ def test_rounds_of_power_failures_lose_nothing_acknowledged(whole: Cluster, roun
     for number in range(rounds):
         done.append(one_round(whole, rng, f"r{rounds}-{number}", (1, 2, 4)[number % 3]))
         print(number, done[-1])
-    for number in range(rounds):  # and nothing of an earlier round went with a later one
+    for number in range(rounds):  # later rounds must not lose earlier writes
         whole.verify(list(NODES), f"r{rounds}-{number}")
     name = f"6 rounds {rounds}"
     total = sum(each["acknowledged"] for each in done)
@@ -81,7 +80,7 @@ def test_rounds_of_power_failures_lose_nothing_acknowledged(whole: Cluster, roun
 
 
 def test_two_nodes_at_the_same_moment_under_load(whole: Cluster) -> None:
-    """Reads of what is settled go on at once; writes are refused, none hangs, and resume by themselves."""
+    """Committed objects stay readable. Writes are refused without hanging, and resume automatically."""
     world, survivors = whole.world, [1, 2]
     before = ["--seconds", "3", "--rate", "60", "--conns", "4"]
     assert whole.ledger("write", [1, 2, 3, 4], "settled", *before)["failed"] == 0
@@ -89,7 +88,7 @@ def test_two_nodes_at_the_same_moment_under_load(whole: Cluster) -> None:
     writer = whole.start_ledger("write", survivors, "pair", *LOAD)
     whole.wait_for_writes(survivors)
     cut = world.poweroff(3, 4)
-    whole.verify(survivors, "settled")  # begins in the very moment
+    whole.verify(survivors, "settled")  # starts immediately after the cut
     REPORT.figure("6 pair", "all settled keys read, begun at the cut", time.monotonic() - cut)
     for peer in (3, 4):
         opened = lambda peer=peer: whole.breakers_everywhere(peer, OPEN)  # noqa: E731

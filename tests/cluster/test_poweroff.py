@@ -1,10 +1,7 @@
-"""The specification's power-off tests, for real: limits asserted, aims printed.
+"""The specification's power-off tests. Its limits are asserted, and the project's stricter targets are printed.
 
-1. An idle cluster, node 4 loses power.       3. Node 4 returns; then node 3 goes.
-2. An upload through node 1, node 4 goes.     4. Small requests through a cut; two nodes off.
-
-The cluster is shared with other modules (starting it costs most); every test begins with `whole`, which
-powers on what is off and waits until nothing is degraded, so each can also be run alone.
+The tests share one cluster with other modules. The `cluster` fixture restores it to full health, so each test can
+also run alone.
 """
 
 from __future__ import annotations
@@ -32,7 +29,7 @@ FULL_MB = 3174  # 3.1 GB
 
 
 class Sampler:
-    """Repeats a question to each survivor during a fault and keeps how long answers took."""
+    """Repeats requests during a fault, each in its own thread, and records errors and the slowest response."""
 
     def __init__(self, questions: list[Callable[[], None]], seconds: float) -> None:
         self.slowest_s, self.count, self.errors = 0.0, 0, list[str]()
@@ -63,7 +60,7 @@ class Sampler:
 def test_1_idle_cluster_console_answers_and_breakers_open(whole: Cluster) -> None:
     survivors, observer = [1, 2, 3], whole.observer
     for node in survivors:
-        observer.api(node, "/api/cluster")  # logged in before the cut: a session survives it
+        observer.api(node, "/api/cluster")  # the session must survive the cut
     cut = whole.world.poweroff(4)
 
     def page(node: int) -> None:
@@ -101,7 +98,7 @@ def test_1_idle_cluster_console_answers_and_breakers_open(whole: Cluster) -> Non
     assert last <= 8 and page_s <= 5 and login_s <= 5
 
 
-# -- 2. an upload through a survivor
+# -- 2. an upload through a surviving node
 
 
 UPLOADS = [
@@ -175,7 +172,7 @@ def test_3_node_returns_is_repaired_and_another_may_go(whole: Cluster) -> None:
     assert whole.get(1, "through4") == (200, value("through4", 1, 4096))
 
 
-# -- 4. small requests through a cut, then two nodes off
+# -- 4. small requests during a power cut, then two nodes off
 
 
 def test_4_small_requests_go_on_and_two_nodes_off_refuse_writes(whole: Cluster) -> None:
@@ -209,12 +206,12 @@ def test_4_small_requests_go_on_and_two_nodes_off_refuse_writes(whole: Cluster) 
 
 
 def two_nodes_off(whole: Cluster) -> None:
-    """Node 4 is dark already; node 3 goes as well, then returns."""
+    """With node 4 already off, cuts and restores the power of node 3."""
     world = whole.world
-    time.sleep(2)  # decided flags are synced within 1 s: no write is undecided now
+    time.sleep(2)  # commit notifications are synced within 1 s, so no write stays in doubt
     second_cut = world.poweroff(3)
     begun = time.monotonic()
-    assert whole.put(1, "at-the-cut", 1) != 200  # it may wait for the dead, never for ever
+    assert whole.put(1, "at-the-cut", 1) != 200  # may block until the timeout
     REPORT.figure(
         "4 two off", "a write at the very cut is refused after", time.monotonic() - begun, limit=15
     )
@@ -228,7 +225,7 @@ def two_nodes_off(whole: Cluster) -> None:
         slowest_s = max(slowest_s, time.monotonic() - begun)
     REPORT.figure("4 two off", "slowest refusal of a write (503)", slowest_s, limit=2, aim=0.1)
     assert slowest_s <= 2
-    whole.verify([1, 2], "through")  # reads go on
+    whole.verify([1, 2], "through")  # reads continue
 
     returned = time.monotonic()
     world.poweron(3)
@@ -244,7 +241,7 @@ def two_nodes_off(whole: Cluster) -> None:
     whole.verify([1, 2, 3], "through")
 
 
-# -- 5. every node at once, under load
+# -- 5. all nodes simultaneously, under load
 
 
 def test_5_all_nodes_off_at_once_lose_nothing_acknowledged(whole: Cluster) -> None:

@@ -1,4 +1,4 @@
-"""A drive is wiped while its node serves a ledger: refused, accepted, filled, and nothing acknowledged is lost."""
+"""Wipes a drive under load, and checks that it is refused until accepted, then rebuilt without loss."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ VICTIM, DISK = 4, 1
 
 @pytest.fixture
 def world() -> Iterator[DevWorld]:
-    """Four nodes of two drives, 4+4."""
+    """Four nodes with two drives each (4+4)."""
     world = DevWorld(nodes=4, drives=2)
     try:
         world.up()
@@ -44,7 +44,7 @@ def holdfast(world: DevWorld, *arguments: str) -> subprocess.CompletedProcess[st
 
 
 def drive_state(world: DevWorld) -> tuple[str, str]:
-    """The wiped drive's state and id, as node 1 tells it."""
+    """Returns the state and id of the wiped drive, as node 1 reports them."""
     answer = json.loads(holdfast(world, "status", "--json").stdout)
     node = answer["nodes"][VICTIM - 1]
     drive = node["drives"][DISK - 1]
@@ -115,7 +115,7 @@ def test_a_drive_that_is_wiped_while_serving_is_taken_in_and_filled(
     for child in path.iterdir():
         shutil.rmtree(child) if child.is_dir() else child.unlink()
 
-    # Refused: an empty directory may be a drive that is not mounted. Said, with the command that takes it in.
+    # An empty directory may be an unmounted drive, so the node refuses it and logs the command that accepts it.
     world.until(lambda: drive_state(world)[0] == "unformatted", "the drive to be found empty")
     world.until(lambda: "holdfast drive accept" in world.log(VICTIM), "what to do")
     left = {child.name for child in path.iterdir()}
@@ -137,7 +137,7 @@ def test_a_drive_that_is_wiped_while_serving_is_taken_in_and_filled(
     found = ledger.verify(1, 2, 3, 4)
     assert (found["wrong"], found["failed"]) == ([], 0), found
 
-    # Its shards are right: with two other nodes gone every object needs them.
+    # With two other nodes offline, every object needs the rebuilt shards.
     world.kill(1)
     world.kill(2)
     world.wait_ready(3, 4, what="ready")

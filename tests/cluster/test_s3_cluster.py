@@ -1,4 +1,4 @@
-"""The operations clients use, end to end: boto3 against four nodes of four drives, real processes and files."""
+"""End-to-end S3 tests with boto3 against four nodes with four drives each."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def code(error: pytest.ExceptionInfo[ClientError]) -> tuple[int, str]:
     return answer["ResponseMetadata"]["HTTPStatusCode"], answer["Error"]["Code"]
 
 
-# ---- everyday ----------------------------------------------------------------------------------------
+# ---- common operations ----
 SIZES = [0, 1, 4 * KIB, 128 * KIB, MIB, MIB + 1, 5 * MIB, 32 * MIB - 1, 32 * MIB, 40 * MIB]
 
 
@@ -142,7 +142,7 @@ def test_checksums(world: DevWorld, bucket: str, algorithm: str) -> None:
             Bucket=bucket, Key="k", Body=io.BytesIO(data), ChecksumAlgorithm=algorithm
         )
         got = world.client(3).get_object(Bucket=bucket, Key="k", ChecksumMode="ENABLED")
-        assert got["Body"].read() == data  # botocore compares the checksum while it reads
+        assert got["Body"].read() == data  # botocore verifies the checksum while it reads
         assert got[field] == put[field]
     with pytest.raises(ClientError) as refused:
         wrong = put[field][:-6] + ("A" if put[field][-6] != "A" else "B") + put[field][-5:]
@@ -201,7 +201,7 @@ def test_odd_keys(world: DevWorld, bucket: str) -> None:
         Bucket=bucket, Delete={"Objects": [{"Key": key} for key in ODD_KEYS if "\x07" not in key]}
     )
     assert len(deleted["Deleted"]) == len(ODD_KEYS) - 1
-    for key in ODD_KEYS:  # XML has no way to name a bell
+    for key in ODD_KEYS:  # XML cannot represent the BEL character
         world.client(2).delete_object(Bucket=bucket, Key=key)
     assert world.client(4).list_objects_v2(Bucket=bucket)["KeyCount"] == 0
     for key, want in (("a" * 1025, "KeyTooLongError"), ("nul\0", "InvalidURI")):
@@ -231,7 +231,7 @@ def test_lists_page_by_page(world: DevWorld, bucket: str) -> None:
         ]
         assert groups == ["a/", "b/", "c/"]
     page = world.client(2).list_objects_v2(Bucket=bucket, MaxKeys=7)
-    token = page["NextContinuationToken"]  # good at any node, so the one that gave it may go
+    token = page["NextContinuationToken"]  # valid at every node
     rest = world.client(3).list_objects_v2(Bucket=bucket, ContinuationToken=token)["Contents"]
     assert [o["Key"] for o in page["Contents"] + rest] == keys
     inner = world.client(3).list_objects_v2(Bucket=bucket, Prefix="b/01", StartAfter="b/010")
@@ -321,11 +321,11 @@ def test_conditions_and_buckets(world: DevWorld, bucket: str) -> None:
     assert code(refused) == (404, "NoSuchBucket")
 
 
-# ---- bad input ----------------------------------------------------------------------------------------
+# ---- bad input ----
 def raw(
     world: DevWorld, method: str, target: str, body: bytes = b"", **headers: str
 ) -> tuple[int, bytes]:
-    """A signed request whose query, headers and body may be nonsense."""
+    """Sends a signed request with an arbitrary query, headers and body. Returns the status and the body."""
     from botocore.auth import S3SigV4Auth
     from botocore.awsrequest import AWSRequest
     from botocore.credentials import Credentials
@@ -407,9 +407,9 @@ def test_bodies_that_are_not_what_they_say(world: DevWorld, bucket: str) -> None
     assert client.get_object(Bucket=bucket, Key="k")["Body"].read() == b"there"
 
 
-# ---- nodes that fail ------------------------------------------------------------------------------------
+# ---- node failures ----
 class Load:
-    """Writers and readers on some nodes; every value is unique, every failure is kept."""
+    """Writes and reads unique values through some nodes, and records every failure."""
 
     def __init__(self, world: DevWorld, bucket: str, nodes: tuple[int, ...], size: int) -> None:
         self.world, self.bucket, self.size = world, bucket, size
@@ -449,7 +449,7 @@ class Load:
             thread.join(90)
 
     def goes_on(self) -> None:
-        """Until its writers have had some more answers."""
+        """Waits until more writes have been acknowledged."""
         wanted = len(self.acknowledged) + 3 * len(self._threads)
         self.world.until(lambda: len(self.acknowledged) >= wanted, "more writes")
 
@@ -465,7 +465,7 @@ def test_a_killed_node_costs_no_request_of_the_others_and_comes_back(
     with Load(world, bucket, (1, 2, 3), 20 * KIB) as load:
         load.goes_on()
         world.kill(4)
-        time.sleep(4)  # the outage: longer than it takes to be declared dead
+        time.sleep(4)  # long enough for the node to be declared offline
         world.start(4)
         world.wait_ready(4)
         world.wait_redundant()
@@ -479,7 +479,7 @@ def test_a_frozen_node_costs_no_request_of_the_others(world: DevWorld, bucket: s
     with Load(world, bucket, (1, 2, 3), 2 * MIB) as load:
         load.goes_on()
         world.signal(4, signal.SIGSTOP)
-        time.sleep(6)  # the outage: longer than keepalive waits
+        time.sleep(6)  # longer than the keepalive timeout
         world.signal(4, signal.SIGCONT)
         load.goes_on()
     print(f"frozen node: {len(load.acknowledged)} writes, longest {load.longest_s:.2f} s")

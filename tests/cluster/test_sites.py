@@ -1,6 +1,6 @@
-"""Three sites 40 ms apart, for real: each of them loses power as a whole, and comes back.
+"""Cuts and restores the power of entire sites in a cluster of three sites that are 40 ms apart.
 
-Nodes 1 and 2 stand at one site, as do the clients; nodes 3 and 4 at one each.
+Nodes 1 and 2 and the clients share one site. Nodes 3 and 4 have one site each.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from .conftest import started
 from .report import REPORT
 
 SITES = {1: "bonn", 2: "bonn", 3: "kiel", 4: "ulm"}
-ONE_WAY_MS = 20.0  # on the link of each far node: kiel and ulm are 80 ms apart
+ONE_WAY_MS = 20.0  # on each remote node's link, so kiel and ulm are 80 ms apart
 LOAD = ["--seconds", "60", "--rate", "60", "--conns", "12"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.full, pytest.mark.timeout(600)]
@@ -58,7 +58,7 @@ def test_a_far_site_goes_dark_and_nobody_waits_for_it(whole: Cluster) -> None:
 
 def test_the_largest_site_goes_dark_and_all_stays_readable(whole: Cluster) -> None:
     assert whole.ledger("write", list(NODES), "large", "--seconds", "5", *LOAD[2:])["failed"] == 0
-    time.sleep(2)  # the promise: commit notifications are synced within 1 s
+    time.sleep(2)  # commit notifications are synced within 1 s
     cut = whole.world.poweroff(1, 2)
     for dark in (1, 2):
         opened = partial(whole.breakers_everywhere, dark, OPEN)

@@ -1,4 +1,4 @@
-"""What a real cluster tells its operator after a start, with a frozen node, and while a drive is rebuilt."""
+"""Checks the status that a real cluster shows after a start, with a frozen node and during a drive rebuild."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.timeout(400)
 
 @pytest.fixture(scope="module")
 def world():
-    """Four nodes with one drive each: reads may lose two drives, and writes one."""
+    """Four nodes with one drive each. Reads tolerate the loss of two drives, and writes of one."""
     world = DevWorld(nodes=4, drives=1)
     try:
         world.up()

@@ -1,4 +1,4 @@
-"""A cluster that speaks TLS everywhere: to clients, on the console, between nodes."""
+"""Tests a cluster that uses TLS for S3, the console and traffic between nodes."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_everything_is_encrypted_on_the_way(tmp_path: Path) -> None:
         faces = [urlsplit(face) for face in (world.members[0].s3, world.members[0].console)]
 
         def shown() -> set[str]:
-            """The certificates of S3 and the console."""
+            """Returns the certificates of the S3 and console ports."""
             return {
                 ssl.get_server_certificate((str(face.hostname), face.port or 0), timeout=5)
                 for face in faces

@@ -1,7 +1,7 @@
-"""Nodes that speak TLS to each other outlive what comes together in bad hours: restarts one by one, handshakes that
-break off, and renewed certificates, while clients write.
+"""Checks that TLS nodes survive concurrent rolling restarts, aborted handshakes and certificate renewals under
+load.
 
-Two minutes in `make test-full`; TLS_STORM_S changes it.
+Runs for two minutes in `make test-full`, or for TLS_STORM_S seconds.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from .dev_world import DevWorld
 
 SECONDS = float(os.environ.get("TLS_STORM_S", "120"))
 RENEW_EVERY_S = 10.0
-WRITE_EVERY_S = 0.05  # each of four
-PAUSE_S = 0.02  # between broken handshakes with one node
+WRITE_EVERY_S = 0.05  # for each of four writers
+PAUSE_S = 0.02  # between aborted handshakes with one node
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(SECONDS + 900)]
 
 
 class Writers:
-    """Repeat on another node what one refuses, and remember what was acknowledged."""
+    """Retries failed writes on another node, and records which were acknowledged."""
 
     def __init__(self, world: DevWorld) -> None:
         self.clients = [world.client(node) for node in world.numbers]
@@ -38,7 +38,7 @@ class Writers:
     def run(self, name: str, until: float) -> None:
         number = 0
         while time.monotonic() < until:
-            time.sleep(WRITE_EVERY_S)  # repair has to keep pace, or no node may be restarted
+            time.sleep(WRITE_EVERY_S)  # repair must keep up, or no node can be restarted
             number += 1
             key = f"{name}/{number}"
             kept = any(self._put(key, number + attempt) for attempt in range(8))

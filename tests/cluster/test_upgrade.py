@@ -1,6 +1,6 @@
-"""A cluster of each released commit gets today's program node by node while clients write, and goes back the same way.
+"""Upgrades a cluster of each released commit node by node under load, and downgrades it the same way.
 
-A client that repeats on another node notices nothing; what either program has stored, the other reads.
+A client that retries on another node sees no failure, and each version reads what the other stored.
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ def released(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def world(commit: str, released: Path) -> Iterator[DevWorld]:
-    """Every node has the released program."""
-    # Today's program keeps the way back open at the level of the older one.
+    """A cluster in which every node runs the released commit."""
+    # Holding the older feature level keeps the downgrade possible.
     world = DevWorld(drives=1, HOLDFAST_FEATURE_LEVEL=LEVELS[commit])
     world.programs = dict.fromkeys(world.numbers, released)
-    # Half of the nodes get workers with it: the older ones, and those without, must not notice.
+    # Half of the upgraded nodes use workers, which must make no difference to the other nodes.
     world.of_today = {node: {"HOLDFAST_WORKERS": "2"} for node in (1, 3)}
     try:
         world.up()
@@ -51,7 +51,7 @@ def world(commit: str, released: Path) -> Iterator[DevWorld]:
 
 
 def replace(world: DevWorld, nodes: Iterable[int], program: Path, *, dies: bool = False) -> None:
-    """As an operator does it by hand: one node at a time, the next when the cluster can spare it."""
+    """Restarts the nodes with `program` one at a time, each as soon as the cluster can tolerate its loss."""
     for node in nodes:
         world.wait_ready(node, what="cluster?maintenance=true")
         if dies:
@@ -70,7 +70,7 @@ def exchange(world: DevWorld, one: int, other: int, bucket: str) -> None:
 
 
 def welcome(world: DevWorld, by: int, at: int, bucket: str) -> None:
-    """A user who is made at one node, and named by a policy that is set there, reads at the other one."""
+    """Creates a user and a bucket policy at node `by`, and checks that node `at` applies both."""
     iam, name = connect(world.s3_url(by), ROOT_KEY, "iam"), f"guest-{bucket}-{by}"
     arn = iam.create_user(UserName=name)["User"]["Arn"]
     made = iam.create_access_key(UserName=name)["AccessKey"]
@@ -89,7 +89,7 @@ def welcome(world: DevWorld, by: int, at: int, bucket: str) -> None:
 
 
 def news(world: DevWorld, node: int, bucket: str) -> None:
-    """What only today's program can store. It refuses that, or the older one can read it: `holdings` looks."""
+    """Writes with checksums that 76d3550 lacks. Each write must be refused or be readable by the older version."""
     s3 = connect(world.s3_url(node), ROOT_KEY)
     for algorithm in ("SHA512", "XXHASH3", "XXHASH64", "XXHASH128"):
         at = {"Bucket": bucket, "Key": f"new/{algorithm}"}
@@ -102,7 +102,7 @@ def holdings(world: DevWorld, node: int) -> Holdings:
 
 
 def check(world: DevWorld, ledger: Ledger, writing: subprocess.Popen[str]) -> None:
-    """No request of the ledger has failed at every node, and all that was acknowledged is there, on every drive."""
+    """Checks that no request failed at every node, and that every acknowledged write is fully redundant."""
     result = json.loads(writing.communicate("stop\n", timeout=60)[0])
     assert result["wrong"] == [] and result["failed"] == 0, result["failures"]
     assert result["ok"]["put"] > 100 and result["longest_stall_s"] < 15
@@ -114,7 +114,7 @@ def check(world: DevWorld, ledger: Ledger, writing: subprocess.Popen[str]) -> No
 def whole(world: DevWorld) -> bool:
     try:
         return "whole" in world.command("heal", "--census")
-    except AssertionError:  # repair is not done yet
+    except AssertionError:  # repair has not finished
         return False
 
 
@@ -146,7 +146,7 @@ def test_nodes_are_replaced_one_by_one_and_back(
 def test_both_programs_live_together_for_long_and_lose_power(
     world: DevWorld, released: Path, tmp_path: Path
 ) -> None:
-    """Nodes change their program in any order, every other time by a death; then the new one stays."""
+    """Switches versions in random order, killing the node every second time, and then upgrades permanently."""
     world.client(1).create_bucket(Bucket=LEDGER)
     ledger = Ledger(world, tmp_path / "journal", *world.numbers)
     writing = ledger.write("--rate", "60", "--conns", "12", "--seconds", "1700")
@@ -163,7 +163,7 @@ def test_both_programs_live_together_for_long_and_lose_power(
             assert differences(held, {name: now[name] for name in held}) == []
             assert differences(now, holdings(world, other)) == []
             held = now
-    # Nobody wants to go back any more.
+    # Release the feature level.
     world.settings = {}
     replace(world, world.numbers, ROOT)
     assert differences(held, holdings(world, 1)) == []

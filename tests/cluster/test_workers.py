@@ -1,6 +1,6 @@
-"""A node whose clients several processes serve: to everybody outside it is one, whatever happens to a worker.
+"""Checks that a node with several workers behaves like one server, even when workers fail.
 
-Beside nodes without workers, and those of the last release: test_upgrade.py.
+test_upgrade.py mixes such nodes with released nodes and nodes without workers.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from .ledger import Ledger
 
 pytestmark = pytest.mark.timeout(300)
 ROOT_KEY = (CREDENTIALS.user, CREDENTIALS.password)
-MANY = 24  # connections: each worker gets some, but for one time in millions
+MANY = 24  # connections; enough to reach every worker with near certainty
 
 
 @pytest.fixture(scope="module")
@@ -36,7 +36,7 @@ def audit(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def node(audit: Path) -> Iterator[DevWorld]:
-    """One node, four drives, three workers."""
+    """One node with four drives and three workers."""
     world = DevWorld(
         nodes=1,
         HOLDFAST_WORKERS="3",
@@ -64,7 +64,7 @@ def counted(world: DevWorld, sample: str) -> float:
 
 
 def test_whoever_answers_knows_what_was_changed(node: DevWorld) -> None:
-    """Each client is another connection, so it meets any of the workers; no answer is older than the last change."""
+    """Each client opens a new connection to an arbitrary worker, which must already know the last change."""
     owner = node.client(1)
     owner.create_bucket(Bucket="changed")
     owner.put_object(Bucket="changed", Key="k", Body=b"0")
@@ -94,7 +94,7 @@ def test_whoever_answers_knows_what_was_changed(node: DevWorld) -> None:
     assert everybody() == {"AccessDenied"}
     iam.delete_access_key(UserName="guest", AccessKeyId=key[0])
     assert everybody() == {"InvalidAccessKeyId"}
-    for turn in range(MANY):  # the same key through any of them
+    for turn in range(MANY):  # one key through arbitrary workers
         node.client(1).put_object(Bucket="changed", Key="k", Body=str(turn).encode())
         assert node.client(1).get_object(Bucket="changed", Key="k")["Body"].read() == b"%d" % turn
 
@@ -116,7 +116,7 @@ def test_the_node_counts_and_tells_for_all(node: DevWorld, audit: Path) -> None:
 
 def test_workers_that_die_lose_nothing_and_are_replaced(node: DevWorld, tmp_path: Path) -> None:
     node.client(1).create_bucket(Bucket="ledger")
-    ledger = Ledger(node, tmp_path / "journal", 1, 1)  # who fails at a worker asks once more
+    ledger = Ledger(node, tmp_path / "journal", 1, 1)  # a failed request is retried once
     writing = ledger.write("--rate", "60", "--conns", "12", "--seconds", "60")
     chance, ended = random.Random(17), counted(node, "holdfast_workers_ended_total")
 
