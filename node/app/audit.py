@@ -1,11 +1,12 @@
-"""The audit log around the API layers of a node. Without HOLDFAST_AUDIT none of this is in the way of a request."""
+"""ASGI middleware that writes an audit record for each request. It is installed only if HOLDFAST_AUDIT is set."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Protocol
 
 from node.app.machine import App
 from node.config.settings import Settings
@@ -26,9 +27,9 @@ _CLAIM = re.compile(
 
 
 def build_audit_log(
-    settings: Settings, post: Any, clock: Clock, metrics: Metrics
+    settings: Settings, post: Callable[[str, bytes], Awaitable[int]], clock: Clock, metrics: Metrics
 ) -> AuditLog | None:
-    """None where none is wanted. ConfigError where it cannot be."""
+    """Returns the configured audit log, or None. Raises ConfigError if its outbox cannot be used."""
     if settings.audit is None:
         return None
     address = settings.audit.value
@@ -53,7 +54,9 @@ def build_audit_log(
 
 
 class AuditSink(Protocol):
-    """Who takes the lines of requests: AuditLog, or in a worker its node (node.app.worker). `refuses`: while `full`."""
+    """Receives audit lines: AuditLog, or a worker's forwarder. If `refuses` is set, requests fail while it is
+    `full`.
+    """
 
     refuses: bool
 
@@ -68,7 +71,7 @@ class AuditSink(Protocol):
 
 
 class AuditMiddleware:
-    """An ASGI application whose requests are noted; it has whatever else `app` has."""
+    """Wraps an ASGI application and records its requests."""
 
     def __init__(self, app: App, log: AuditSink, clock: Clock, settings: Settings) -> None:
         self._app = app
@@ -112,7 +115,7 @@ class AuditMiddleware:
 
 
 async def _refuse(send: Send) -> None:
-    status, headers, body = refusal(Unavailable("the audit log takes no more lines"))
+    status, headers, body = refusal(Unavailable("the audit log is full"))
     headers = [*headers, (b"Content-Length", str(len(body)).encode())]
     await send({"type": "http.response.start", "status": status, "headers": headers})
     await send({"type": "http.response.body", "body": body})

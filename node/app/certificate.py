@@ -1,24 +1,24 @@
-"""Keeps a node's certificate current, and tells its operator whose certificate keeps nodes apart, and why."""
+"""Reloads a node's TLS certificate and reports certificates that prevent connections between nodes."""
 
 from __future__ import annotations
 
 import contextlib
-from typing import Any
 
 from node.app.machine import OwnedCpu, PeerServer
 from node.errors import ConfigError
-from node.limits import CERTIFICATE_LOOK_S
+from node.limits import CERTIFICATE_CHECK_INTERVAL_S
+from node.observe.log import Log
 from node.observe.metrics import Metrics
 from node.rpc.client import Peers
 from node.runtime.ports import Clock
 from node.runtime.tls import Certificates
 from node.runtime.tls_diagnosis import fault_between, own_fault
 
-CHECK_INTERVAL_S = 5.0  # how often a node looks whether a certificate keeps it from its peers
+CHECK_INTERVAL_S = 5.0
 
 
 class CertificateMonitor:
-    """`faults`: a sentence for each node, this one among them, whose links fail for a certificate."""
+    """Watches certificates. `faults` describes the problem for each affected node, including this one."""
 
     def __init__(
         self,
@@ -30,7 +30,7 @@ class CertificateMonitor:
         cpu: OwnedCpu,
         clock: Clock,
         metrics: Metrics,
-        log: Any,
+        log: Log,
     ) -> None:
         self.faults: dict[str, str] = {}
         self._certificates = certificates
@@ -46,40 +46,44 @@ class CertificateMonitor:
         renew_at = 0.0
         while True:
             if (now := self._clock.monotonic()) >= renew_at:
-                renew_at = now + CERTIFICATE_LOOK_S
+                renew_at = now + CERTIFICATE_CHECK_INTERVAL_S
                 await self._renew()
             if self._certificates.for_peers and self._peers.peers:
-                with contextlib.suppress(OSError):  # TLS fails for no fault that has a name
+                with contextlib.suppress(OSError):  # a TLS failure without a known cause
                     await self._diagnose()
             await self._clock.sleep(CHECK_INTERVAL_S)
 
     async def _renew(self) -> None:
-        """A certificate whose file changed comes into use; its end is on the metrics page."""
+        """Loads the certificate if its file has changed, and publishes its expiry as a metric."""
         try:
             if await self._certificates.renew():
-                self._log.info("a renewed certificate is in use")
+                self._log.info("certificate reloaded")
             await self._server.renew()
         except ConfigError as error:
-            self._log.warning("a changed certificate cannot be used", reason=str(error))
+            self._log.warning("changed certificate is unusable", reason=str(error))
         except OSError as error:
-            self._log.warning("peers are not shown the renewed certificate yet", reason=str(error))
+            self._log.warning(
+                "renewed certificate not yet active on the peer port", reason=str(error)
+            )
         self._metrics.process.certificate(self._certificates.material.expires_s)
 
     async def _diagnose(self) -> None:
-        """This node's own certificate, and the way to each peer that is not linked."""
+        """Checks this node's certificate, then the TLS connection to each unreachable peer."""
         mine, found = self._certificates, {}
         host = self._me.rpartition(":")[0].strip("[]")
         if own := await self._cpu.run(own_fault, mine, host):
             found[self._me] = (
-                f"peers refuse the certificate of {self._me}, its HOLDFAST_TLS_CERTIFICATE: {own}"
+                f"peers reject the certificate of {self._me} (HOLDFAST_TLS_CERTIFICATE): {own}"
             )
         else:
             for peer, trouble in self._peers.troubles().items():
                 if trouble.reason == "unreachable" and (why := await fault_between(mine, peer)):
-                    found[peer] = f"no link to {peer}: {why}"
+                    found[peer] = f"cannot connect to {peer}: {why}"
         for node, fault in found.items():
             if self.faults.get(node) != fault:
                 self._log.error(
-                    "a certificate keeps nodes apart", reason=fault, mine=mine.files.certificate
+                    "certificate prevents peer connections",
+                    reason=fault,
+                    mine=mine.files.certificate,
                 )
         self.faults = found

@@ -1,8 +1,7 @@
-"""The only place where things meet: one node, built from its settings.
+"""Builds one node from its settings, starts it and stops it.
 
-Start order: drives and the peer port first (a peer may be forming the cluster and needs our drives), the
-S3 port at once (health answers while the node waits), then forming, then the engine. Until the engine
-is there, every request is answered 503 and the health pages say what is awaited.
+The drives and the peer port start first, because a peer may need them for cluster bootstrap. The S3 port opens
+next, then bootstrap runs, then the engine starts. Until then, requests get 503 and the health pages give the cause.
 """
 
 from __future__ import annotations
@@ -43,8 +42,8 @@ from node.identity.openid import TokenVerifier
 from node.limits import (
     DRAIN_S,
     DRIVE_BULK_GROUPS,
-    LAST_WORDS_S,
     RECENT_REQUESTS,
+    UNLOCK_FLUSH_S,
 )
 from node.observe.alerts import Alerts
 from node.observe.health import Health, Snapshot
@@ -65,7 +64,7 @@ from node.s3.app import S3App
 from node.status.health import snapshot
 from node.status.reports import StatusExchange
 
-CONSOLE_LOAD_S = 30.0  # after the start, where nobody asked for a page before
+CONSOLE_LOAD_S = 30.0  # delay before the console is loaded without a request
 _ENGINE_METHODS = (
     Method.PREPARE,
     Method.COMMIT,
@@ -86,17 +85,17 @@ class NotReady(Unavailable):
 
 
 class Superseded(HoldfastError):
-    """A peer has heard of a later start of this node (`current`): the clock was set back since."""
+    """A peer knows a later incarnation of this node (`current`), so the clock must have been set back."""
 
     def __init__(self, current: int) -> None:
         super().__init__(
-            f"a peer knows this node by a later start ({current}): the clock was set back"
+            f"a peer knows a later incarnation of this node ({current}); the clock was set back"
         )
         self.current = current
 
 
 class Node:
-    """One running node."""
+    """A running node: its drives, peer connections and HTTP ports and, after cluster bootstrap, its engine."""
 
     def __init__(
         self,
@@ -109,11 +108,9 @@ class Node:
         incarnation: int | None = None,
         number: int = 0,
     ) -> None:
-        """`above`: an incarnation that peers know this node by; this one is later, whatever the clock says.
+        """The new incarnation is greater than `above`, regardless of the clock.
 
-        `ending`: of its process, which operators may ask the node for. `environment`: where its workers are at home,
-        by its drives.
-        `incarnation`, `number`: of a process that is such a worker (node.app.worker).
+        `environment` enables workers. `incarnation` and `number` are given only in a worker (node.app.worker).
         """
         self.settings = settings
         self.ending = ending or ShutdownRequest()
@@ -183,7 +180,7 @@ class Node:
         self.membership = Membership(
             me=me,
             peers=others,
-            heartbeats=heartbeats,
+            pulse=heartbeats,
             links=self.peers,
             clock=self.clock,
             observer=self.metrics.guard,
@@ -245,9 +242,9 @@ class Node:
         )
         self.servers: list[WebServer] = []
 
-    # ---- life -----------------------------------------------------------------------------------
+    # ---- startup and shutdown -------------------------------------------------------------------
     async def start(self) -> None:
-        """Listens and begins to look for its cluster; ConfigError when a port cannot be had."""
+        """Opens the ports and starts cluster bootstrap. Raises CannotListen if a port is unavailable."""
         self.gate.start()
         self.membership.on_change(self.on_member)
         self.peers.on_trouble(self._on_trouble)
@@ -287,7 +284,7 @@ class Node:
         return build_audit_log(self.settings, self.machine.post, self.clock, self.metrics)
 
     def audited(self, app: App) -> App:
-        """The same, with a line in the audit log for each request, where there is such a log."""
+        """Wraps the application in the audit middleware if an audit log is configured."""
         if self.audit is None:
             return app
         return AuditMiddleware(app, self.audit, self.clock, self.settings)
@@ -297,8 +294,8 @@ class Node:
         try:
             await self.console.application()
             await self._madmin.application()
-        except (OSError, ImportError) as error:  # the program is gone from under us: S3 goes on
-            self.log.error("the console cannot be loaded", reason=str(error))
+        except (OSError, ImportError) as error:  # program files are unreadable; S3 keeps running
+            self.log.error("console failed to load", reason=str(error))
 
     def ready_engine(self, *, explain: bool = False) -> Engine:
         """Returns the started engine or raises NotReady. `explain` names the cause, which only operators may see."""
@@ -322,7 +319,7 @@ class Node:
         self.bootstrap.on_change(self._on_format)
         await self.engine.start(partial(jobs, self))
         self.log.info(
-            "the node serves",
+            "node serving",
             cluster_id=cluster.cluster_id,
             parity=topology.parity,
             durability=topology.durability,
@@ -331,10 +328,10 @@ class Node:
         )
 
     async def stop(self) -> None:
-        """In-flight requests end or are told; locks are released; bounded."""
+        """Drains requests and releases locks, within a time limit."""
         ending = [server.stop(DRAIN_S) for server in self.servers]
         if self.supervisor is not None:
-            ending.append(self.supervisor.stop(DRAIN_S + LAST_WORDS_S))
+            ending.append(self.supervisor.stop(DRAIN_S + UNLOCK_FLUSH_S))
         await asyncio.gather(*ending)
         for task in self.tasks:
             task.cancel()
@@ -364,10 +361,10 @@ class Node:
             self._failed.set_exception(error)
 
     async def until_failed(self) -> None:
-        """Ends only when the node cannot go on; raises why (FormatError: what to do)."""
+        """Waits for a fatal error and raises it."""
         await self._failed
 
-    # ---- what it says for its workers, too --------------------------------------------------------
+    # ---- state that includes the workers --------------------------------------------------------
     def _snapshot(self) -> Snapshot:
         found = snapshot(self)
         if self.supervisor is None or found.not_ready_reason or not self.supervisor.is_starting:
@@ -379,7 +376,7 @@ class Node:
         return self.machine.memory() + workers
 
     def activity(self) -> tuple[int, int]:
-        """Client requests under way at the node, and how many there were since its start."""
+        """Returns the numbers of client requests in flight and since startup."""
         running, begun = self.guard.requests.activity()
         if self.supervisor is not None:
             elsewhere = self.supervisor.activity()
@@ -387,7 +384,7 @@ class Node:
         return running, begun
 
     def worker_revisions(self) -> tuple[int, int]:
-        """The oldest view and placement that requests of workers go by."""
+        """Returns the oldest view and placement revision that a worker still uses."""
         return (
             (NO_REVISION, NO_REVISION)
             if self.supervisor is None
@@ -400,7 +397,7 @@ class Node:
         self.supervisor.on_heartbeat("", beat, 0.0)
         return answer
 
-    # ---- what forming and peers tell ------------------------------------------------------------
+    # ---- bootstrap, peer and drive events -------------------------------------------------------
     async def _may_be_taken(self, path: str) -> bool:
         return await self.cpu.run(self.machine.may_be_taken, path)
 
@@ -412,7 +409,7 @@ class Node:
 
     def on_member(self, peer: str, old: Status, new: Status) -> None:
         log = self.log.info if new is Status.UP else self.log.warning
-        log("a peer's state changed", peer=peer, before=str(old), now=str(new))
+        log("peer state changed", peer=peer, before=str(old), now=str(new))
         if new is Status.DEAD:
             self.inbound.drop(peer)
         elif new is Status.UP:
@@ -420,10 +417,10 @@ class Node:
 
     def on_drive(self, drive: LocalDrive) -> None:
         if drive.state is DriveState.UNFORMATTED and self.engine is None:
-            return  # whose drives these are is found out now: healthy ones look like this until then
+            return  # healthy drives also look unformatted until bootstrap identifies them
         log = self.log.warning if drive.state not in _NORMAL_STATES else self.log.info
         log(
-            "a drive's state changed",
+            "drive state changed",
             drive=drive.path,
             now=drive.state.name.lower(),
             reason=drive.detail,
@@ -432,10 +429,10 @@ class Node:
     def _on_full(self, drive: LocalDrive) -> None:
         assert drive.usage is not None
         if not drive.usage.full:
-            self.log.info("a drive has room again", drive=drive.path)
+            self.log.info("drive has free space again", drive=drive.path)
             return
         self.log.warning(
-            "a drive is full: it refuses new data, reads and deletes go on",
+            "drive full; refusing new data, serving reads and deletes",
             drive=drive.path,
             free_bytes=drive.usage.free_bytes,
             reserve_bytes=drive.usage.reserve_bytes,
@@ -443,7 +440,7 @@ class Node:
         )
 
     def _on_trouble(self, peer: str, trouble: LinkFailure) -> None:
-        self.log.warning("no link to a peer", peer=peer, reason=trouble.message)
+        self.log.warning("peer connection failed", peer=peer, reason=trouble.message)
         if trouble.current >= self.incarnation and not self._failed.done():
             self._failed.set_exception(Superseded(trouble.current))
 
@@ -461,7 +458,7 @@ class Node:
         def not_yet(_context: PeerContext, _payload: bytes) -> bytes:
             raise NotReady("the node is not ready yet")
 
-        engine = dict.fromkeys(_ENGINE_METHODS, not_yet)  # until it brings its own
+        engine = dict.fromkeys(_ENGINE_METHODS, not_yet)  # replaced when the engine is built
         return {**engine, Method.FORMING: bootstrap, Method.INFO: info, Method.ADMIN: admin}
 
     def _ready(self) -> Engine:

@@ -1,6 +1,6 @@
-"""What a node is made of once it knows its cluster: locks, objects, identity, jobs.
+"""The engine: a node's components that need the cluster topology (locks, object store, identities, jobs).
 
-Built by node.app.compose when forming is done; nothing in here listens or reads the environment.
+node.app.compose builds it after cluster bootstrap. It opens no port and does not read the environment.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from node.identity.replica import VERSION_NAME
 from node.identity.service import Identity, create_identity
 from node.limits import (
     IDENTITY_CATCH_UP_TIMEOUT_S,
-    LAST_WORDS_S,
+    UNLOCK_FLUSH_S,
     WATERMARK_STARTUP_INTERVAL_S,
 )
 from node.migration.service import MigrationService
@@ -66,12 +66,12 @@ from node.s3.authorization.acl import canned_of
 from node.s3.authorization.principals import PrincipalIdBackfill
 from node.s3.authorization.replication_role import ReplicationRole
 
-ACCESS_LOG_FLUSH_S = 2.0  # for what waits when the node stops
-_RESPONSE_MARGIN_S = 0.1  # for an answer to get back in time
+ACCESS_LOG_FLUSH_S = 2.0  # time to write pending access logs at shutdown
+_RESPONSE_MARGIN_S = 0.1  # time for the response to reach the peer
 
 
 class Engine:
-    """The use cases of one node and what keeps them going."""
+    """Holds, starts and stops the components that node.app.builders creates."""
 
     identity: Identity  # set by start(), because deriving its keys is asynchronous
     started = False
@@ -164,7 +164,7 @@ class Engine:
         }
 
     async def start(self, jobs: Callable[[Engine, PrincipalIdBackfill], Iterable[Job]]) -> None:
-        """Drives are bound, the lock server recovers, identity is read, and then `jobs` run."""
+        """Binds the drives, starts the lock server, loads the identities and then starts `jobs`."""
         node = self._node
         self._bind(self.topology)
         self._start_services()
@@ -185,14 +185,14 @@ class Engine:
             below=self.pools.below,
             known_keks=self._known_keks(),
         )
-        self.identity.resize(len(self.topology.lock_servers))  # it may have grown meanwhile
+        self.identity.resize(len(self.topology.lock_servers))  # nodes may have joined meanwhile
         self.identity.start()
         self._role = ReplicationRole(self.objects, self.identity, node.clock)
         for job in jobs(self, PrincipalIdBackfill(self.objects, self.identity)):
             self.runner.start(job)
         self.started = True
 
-    # ---- what is otherwise in a worker (node.app.worker) ----------------------------------------
+    # ---- overridden in workers (node.app.worker) ------------------------------------------------
     def _lock_server(self) -> LockServer:
         node, topology = self._node, self.topology
         return LockServer(
@@ -205,7 +205,7 @@ class Engine:
         )
 
     def _start_services(self) -> None:
-        """What others wait for as soon as the drives are known."""
+        """Starts the rollback check and the lock server, which other nodes wait for."""
 
         async def vouch(_deadline: float) -> None:
             await self.rollback_check.run_once()
@@ -230,13 +230,13 @@ class Engine:
         return PeerAndWorkerBroadcast(peers, node.notify_identity_change)
 
     def _newest_identities(self) -> int:
-        """The highest version that this process has heard of."""
+        """Returns the highest version of the identities that this process knows of."""
         states = self._node.membership.states()
         return max((state.versions.get(VERSION_NAME, 0) for state in states), default=0)
 
-    # ---- what others ask ------------------------------------------------------------------------
+    # ---- called by the node and its peers -------------------------------------------------------
     def lock_servers(self) -> int:
-        """Lock servers that grant: those that are not recovering any more."""
+        """Returns the number of lock servers that have finished recovery."""
         membership, servers = self._node.membership, self.topology.lock_servers
         serving = int(self.topology.me in servers and not self.locks.table.recovering)
         serving += sum(
@@ -260,9 +260,9 @@ class Engine:
         await self.locks.stop()
 
     async def _flush_unlocks(self) -> None:
-        """Unlocks are told one way: they have arrived where a later call on the same lane is answered."""
+        """Waits until one-way unlocks have arrived, which a response to a later call on the same lane proves."""
         membership = self._node.membership
-        deadline = self._node.clock.monotonic() + LAST_WORDS_S
+        deadline = self._node.clock.monotonic() + UNLOCK_FLUSH_S
         fan_out: FanOut[str, Any] = FanOut()
         for peer in membership.alive():
             nothing = SetMember(peer, (), ())
@@ -270,7 +270,7 @@ class Engine:
         await fan_out.all_but(membership.is_quiet)
 
     def adopt(self, topology: Topology, drives: tuple[DriveProbe, ...]) -> None:
-        """Drives were replaced, or pools and nodes came or went; requests go on meanwhile."""
+        """Applies a changed topology (drives, pools or nodes) while requests continue."""
         self.topology = topology
         self.cluster.update(topology)
         self.lock_service.servers = topology.lock_servers
@@ -282,7 +282,7 @@ class Engine:
                 self._node.gate.bind(finding.drive, b"")
 
     def _bind(self, topology: Topology) -> None:
-        # A write should survive the loss of a node, or of a drive if there is only one node, as far as parity allows.
+        # A write should survive the loss of a node (with one node, of a drive), as far as parity allows.
         self._node.metrics.quorum.margin_wanted(
             {
                 view.index: min(
@@ -313,11 +313,11 @@ class Engine:
         return answer
 
     async def _on_bucket(self, context: PeerContext, notice: bytes) -> bytes:
-        """Of a node with workers: the peer waits until none of them goes by what it remembers."""
+        """Handles a peer's bucket change, and responds only when every worker has dropped its cached copy."""
         answer = self.data_path.buckets.on_changed(context, notice)
         assert self._node.notify_bucket_change is not None
         if not await self._node.notify_bucket_change(notice, context.deadline - _RESPONSE_MARGIN_S):
-            raise TargetFailed("some processes of this node have not heard of it yet")
+            raise TargetFailed("some workers of this node have not confirmed the change yet")
         return answer
 
     def _clients_elsewhere(self) -> list[int]:

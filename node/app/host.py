@@ -15,7 +15,7 @@ from node.status.reports import StatusExchange
 
 
 class Host(ports.Node, Protocol):
-    """What the engine is built on: node.app.compose.Node."""
+    """Implemented by node.app.compose.Node."""
 
     machine: Machine
     rng: Rng
@@ -24,15 +24,15 @@ class Host(ports.Node, Protocol):
     drives: ClusterDriveAccess
     facts: StatusExchange
     epochs: EpochCache
-    number: int  # of this process among those of the node, 0: its own
-    # These tell the other processes of the node, by a deadline; None: there are none.
+    number: int  # of this process within the node; 0 is the main process
+    # These notify the node's other processes before a deadline. They are None if there are no workers.
     notify_bucket_change: Callable[[bytes, float], Awaitable[object]] | None
     notify_identity_change: Callable[[bytes, float], Awaitable[object]] | None
 
     def activity(self) -> tuple[int, int]:
-        """Client requests under way at the node, and how many there were since its start."""
+        """Returns the numbers of client requests in flight and since startup."""
         ...
 
     def worker_revisions(self) -> tuple[int, int]:
-        """See node.quorum.sets.Cluster."""
+        """Returns the oldest view and placement revision that a worker still uses."""
         ...

@@ -1,4 +1,4 @@
-"""What a node does by itself, again and again: one row for each job. Their bounds: node.guard.policy.JOBS."""
+"""The table of a node's background jobs and their intervals. Their timeouts are in node.guard.policy.JOBS."""
 
 from __future__ import annotations
 
@@ -12,38 +12,38 @@ from node.limits import (
     BOOTSTRAP_REPORT_S,
     COLLECT_INTERVAL_S,
     EVENTS_INTERVAL_S,
-    GAUGES_PAUSE_S,
+    GAUGES_INTERVAL_S,
     KEY_USE_STORE_INTERVAL_S,
-    PEER_FACTS_S,
     POOLS_STEP_S,
     REPAIR_INTERVAL_S,
     RESOLVE_INTERVAL_S,
     SHARD_KEEP_INTERVAL_S,
+    STATUS_REPORT_INTERVAL_S,
     UPLOAD_SWEEP_S,
 )
 from node.s3.authorization.principals import PrincipalIdBackfill
 
-LIFECYCLE_INTERVAL_S = 3.0  # between two turns while there is something to do
-INVENTORY_INTERVAL_S = 3.0  # between two turns while there is something to do
+LIFECYCLE_INTERVAL_S = 3.0
+INVENTORY_INTERVAL_S = 3.0
 RESYNC_INTERVAL_S = 3.0
-MIGRATION_INTERVAL_S = 1.0  # between two turns while there is something to do
-PAUSE_REFRESH_S = 30.0  # how often a node reads whether repair is paused
+MIGRATION_INTERVAL_S = 1.0
+PAUSE_REFRESH_S = 30.0  # between reads of the repair pause switch
 PAUSE_READ_S = 5.0
 REDUNDANCY_SCAN_RUN_S = 50.0
 REDUNDANCY_SCAN_INTERVAL_S = 1.0
 REBUILD_INTERVAL_S = 3.0
 REBALANCE_INTERVAL_S = 3.0
 SCRUB_INTERVAL_S = 10.0
-SMART_INTERVAL_S = 3600.0  # how often drives are asked what they expect of themselves
-USAGE_REFRESH_S = 10.0  # how often the total is asked, and drives are looked at that have to count
+SMART_INTERVAL_S = 3600.0  # between SMART health queries
+USAGE_REFRESH_S = 10.0  # between usage refreshes and checks for drives to recount
 ACCESS_LOG_INTERVAL_S = 10.0
-VAULT_TOKEN_READ_S = 1.0  # between two reads of the token file, which find a replaced token
+VAULT_TOKEN_READ_S = 1.0  # between reads of the token file
 
 JobRun = Callable[[], Awaitable[object]]
 
 
 def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[Job, ...]:
-    """Of a node whose `engine` has its identities."""
+    """Returns the jobs of the main process. The engine must have loaded its identities."""
     pause, now, token = engine.pause, node.clock.monotonic, engine.vault_token
 
     async def heal() -> None:
@@ -92,9 +92,9 @@ def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[J
         node.alerts.run_once(node.facts.peer_time)
 
     return (
-        # the cluster itself
-        job("gauges", GAUGES_PAUSE_S, gauges),
-        Job("peer_facts", PEER_FACTS_S, node.facts.poll, node.facts.is_due),
+        # cluster
+        job("gauges", GAUGES_INTERVAL_S, gauges),
+        Job("peer_facts", STATUS_REPORT_INTERVAL_S, node.facts.poll, node.facts.is_due),
         job("drive_review", BOOTSTRAP_REPORT_S, node.bootstrap.review),
         job("pools", POOLS_STEP_S, engine.pools.run_once, engine.pools.is_due),
         job("smart", SMART_INTERVAL_S, smart),
@@ -117,7 +117,7 @@ def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[J
             UPLOAD_SWEEP_S,
             lambda deadline: engine.upload_sweep.round(deadline=deadline),
         ),
-        # what buckets ask for
+        # bucket features
         Job("usage", USAGE_REFRESH_S, usage),
         job("lifecycle", LIFECYCLE_INTERVAL_S, engine.lifecycle.run_once, once_serving()),
         job("cold", LIFECYCLE_INTERVAL_S, engine.cold.run_once, once_serving()),
@@ -142,7 +142,7 @@ def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[J
 
 
 def per_process_jobs(engine: Engine) -> tuple[Job, ...]:
-    """What follows from the requests that this very process has served."""
+    """Returns the jobs that every process runs for the requests that it has served."""
     return (
         Job(
             "readings",
@@ -163,5 +163,5 @@ def per_process_jobs(engine: Engine) -> tuple[Job, ...]:
 def job(
     name: str, interval_s: float, run: JobRun, is_due: Callable[[], bool] = lambda: True
 ) -> Job:
-    """One whose turn has bounds of its own."""
+    """Returns a job whose run sets its own deadlines."""
     return Job(name, interval_s, lambda _deadline: run(), is_due)

@@ -1,8 +1,4 @@
-"""What a node runs on: every seam to the machine in one value, so that a simulation can give others.
-
-node.app.compose builds a node from its settings and a Machine and from nothing else; `system_machine` is
-the one that production uses.
-"""
+"""Groups a node's access to the operating system (clock, network, drives), so that a simulation can replace it."""
 
 from __future__ import annotations
 
@@ -31,7 +27,7 @@ T = TypeVar("T")
 
 
 class OwnedCpu(Protocol):
-    """The Cpu port, with its end."""
+    """A thread pool for CPU-bound work that can be closed."""
 
     async def run(self, work: Callable[..., T], *arguments: object) -> T: ...
 
@@ -39,9 +35,9 @@ class OwnedCpu(Protocol):
 
 
 class PeerServer(Protocol):
-    """Listens for peers; `start` raises OSError or RuntimeError when the address cannot be had.
+    """The server for peer connections. `start` raises OSError or RuntimeError if the address is unavailable.
 
-    `renew`: renewed certificates are shown to them; OSError: not yet.
+    `renew` switches to a reloaded certificate, or raises OSError if that is not possible yet.
     """
 
     async def start(self, host: str, port: int) -> int: ...
@@ -59,20 +55,20 @@ class WebServer(Protocol):
     async def stop(self, grace_s: float) -> None: ...
 
 
-# `accept(kind, stream)` runs for each stream, `beat(bytes)` answers a heartbeat.
+# `Accept` is called with the kind of each incoming stream. `HeartbeatHandler` responds to a heartbeat.
 Accept = Callable[[str, WireStream], Awaitable[None]]
 HeartbeatHandler = Callable[[bytes], bytes]
 App = Callable[[Scope, Receive, Send], Awaitable[None]]  # an ASGI application
 
 
 async def no_smart_data(_path: str) -> bool | None:
-    """For machines whose drives say nothing of themselves."""
+    """Reports no SMART result."""
     return None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Machine:
-    """The ports of one node, and how it makes what it owns several of."""
+    """The operating system interfaces of one node, and factories for its drives and servers."""
 
     clock: Clock
     rng: Rng
@@ -82,29 +78,24 @@ class Machine:
     drive: Callable[[str, Arena, DriveSettings], DriveService]
     peer_server: Callable[[Accept, HeartbeatHandler], PeerServer]
     web_server: Callable[[App, str, int], WebServer]
-    arena: Callable[[int], Arena] = Arena  # of so many bytes
-    may_be_taken: Callable[
-        [str], bool
-    ]  # an empty drive at this path, without being asked for by name
+    arena: Callable[[int], Arena] = Arena  # takes the size in bytes
+    may_be_taken: Callable[[str], bool]  # whether an empty drive may be adopted automatically
     fetch: Callable[..., Awaitable[bytes]] = fetch
     post: Callable[[str, bytes], Awaitable[int]] = post
     request: Callable[..., Awaitable[HttpResponse]] = field(
         default_factory=lambda: HttpClient().send
     )
-    # Its own connections: a write needs Vault while migration or replication may hold all the others.
+    # Separate connections: a write needs Vault while migration or replication may hold all the others.
     vault_request: Callable[..., Awaitable[HttpResponse]] = field(
         default_factory=lambda: HttpClient().send
     )
     certificates: Certificates | None = None
-    smart: Callable[[str], Awaitable[bool | None]] = no_smart_data  # a path -> it expects to fail
-    memory: Callable[[], int] = int  # bytes that the node takes with its drives' processes
+    smart: Callable[[str], Awaitable[bool | None]] = no_smart_data  # whether failure is predicted
+    memory: Callable[[], int] = int  # bytes in use, including the drive processes
 
 
 def system_machine(files: TlsFiles | None = None) -> Machine:
-    """The real thing: system clock and randomness, threads, gRPC, drive processes, sockets.
-
-    ConfigError where the certificate in `files` cannot be used.
-    """
+    """Returns the production machine. Raises ConfigError if the certificate in `files` is unusable."""
     certificates = Certificates(files) if files is not None else None
     for_peers = certificates if certificates is not None and certificates.for_peers else None
     for_clients = certificates.context if certificates is not None else None

@@ -8,20 +8,15 @@ from node.app.host import Host
 from node.app.workers.supervisor import Supervisor
 from node.cluster.pools import CAPACITY, FREE, REVISION
 from node.errors import HoldfastError
-from node.limits import GIB, HANDSHAKE_ASK_S
+from node.limits import GIB, HANDSHAKE_REQUEST_TIMEOUT_S
 from node.runtime.scheduling import aligned_delay
 
-REVISION_INTERVAL_S = (
-    0.2  # how often a node looks whether a peer knows a newer shape of the cluster
-)
-HANDSHAKE_INTERVAL_S = 5.0  # how often a node compares itself with its peers
+REVISION_INTERVAL_S = 0.2  # between checks for a peer with a newer topology
+HANDSHAKE_INTERVAL_S = 5.0  # between handshakes with each peer
 
 
 async def sync_with_peers(node: Host, supervisor: Supervisor | None) -> None:
-    """Compares this node with each peer now and then; a difference keeps it unready and is named.
-
-    A peer whose heartbeats tell of a newer shape of the cluster is asked at once.
-    """
+    """Runs handshakes periodically, and immediately with a peer whose heartbeats show a newer topology."""
     met: dict[str, float] = {}
     while True:
         now, alive = node.clock.monotonic(), node.membership.alive()
@@ -29,7 +24,7 @@ async def sync_with_peers(node: Host, supervisor: Supervisor | None) -> None:
         due += [peer for peer in alive if peer not in due and _is_ahead(node, peer)][:1]
         met.update(dict.fromkeys(due, now))
         if due:
-            await _handshake_all(node, due, now + HANDSHAKE_ASK_S)
+            await _handshake_all(node, due, now + HANDSHAKE_REQUEST_TIMEOUT_S)
         cluster = node.bootstrap.cluster
         if cluster is not None:
             if node.bootstrap.stored_revision < cluster.revision:
@@ -47,7 +42,7 @@ async def sync_with_peers(node: Host, supervisor: Supervisor | None) -> None:
 
 
 async def _handshake_all(node: Host, peers: list[str], deadline: float) -> None:
-    """Together and briefly: one that is frozen must not keep news of the others from this node."""
+    """Runs the handshakes concurrently, so that an unresponsive peer does not delay the others."""
     handshakes = [node.handshake.shake_hands(p, node.peers, deadline=deadline) for p in peers]
     for result in await asyncio.gather(*handshakes, return_exceptions=True):
         if isinstance(result, BaseException) and not isinstance(result, HoldfastError):

@@ -1,4 +1,4 @@
-"""A node's process: its signals, its lives one after the other, and its end."""
+"""The main process of a node: signal handling, restarts under a new incarnation, and exit."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ from node.runtime.system import freeze_gc, prepare_memory
 async def run(
     settings: Settings, ending: ShutdownRequest, fork_server: ForkServer | None = None
 ) -> int:
-    """Runs a node until SIGTERM, SIGINT or an operator ends it; -> exit code."""
+    """Runs a node until SIGTERM, SIGINT or an operator stops it. Returns the exit code."""
     configure(settings.log_level, node=settings.node)
     log = get_logger("holdfast.node")
     for warning in settings.warnings:
         log.warning(warning)
 
     def give_up() -> None:
-        log.warning("the node did not stop in time: it ends as it is")
+        log.warning("shutdown timed out; exiting")
         exit_process(0, restart=ending.restart)
 
     ending.late = give_up
@@ -50,11 +50,11 @@ async def run(
             )
             return 0
         except Superseded as error:
-            log.warning("starting again under a later incarnation", reason=str(error))
+            log.warning("restarting with a later incarnation", reason=str(error))
             above = error.current
         except (ConfigError, FormatError) as error:
-            log.error("the node cannot run", reason=str(error))
-            # A port may be free in a moment, so a supervisor tries again; a configuration has to be mended.
+            log.error("node cannot run", reason=str(error))
+            # A port may become free, so a service manager should retry. A bad configuration needs an operator.
             return 1 if isinstance(error, CannotListen) else 2
 
 
@@ -65,7 +65,7 @@ def _environment(fork_server: ForkServer, services: Sequence[DriveService]) -> W
 
 
 async def _run_node(node: Node, ending: ShutdownRequest) -> None:
-    """One life of the node: until its `ending`, or what it failed with is raised."""
+    """Runs one incarnation of the node until shutdown is requested, or raises its fatal error."""
     failed = asyncio.ensure_future(node.until_failed())
     asked = asyncio.ensure_future(ending.wait())
     try:
@@ -81,14 +81,14 @@ async def _run_node(node: Node, ending: ShutdownRequest) -> None:
 
 
 def start_fork_server(settings: Settings) -> ForkServer | None:
-    """Where the node's workers come from, if it has some. To be made before there is any thread: it forks."""
+    """Starts the fork server if the node has workers. It forks, so call it before any thread exists."""
     return ForkServer(partial(worker_process.serve, settings)) if settings.workers > 1 else None
 
 
 def serve(settings: Settings, fork_server: ForkServer | None = None) -> None:
-    """The `holdfast serve` command. It ends the process: with the exit code of `run`, or 1 where that fails.
+    """Implements `holdfast serve`. Exits the process with the code of `run`, or 1 if that raises.
 
-    Python would wait for threads first, and one that asks a dead mount or name server may hang for ever.
+    A normal exit would wait for threads, and one that is blocked on a hung mount or DNS server may never finish.
     """
     prepare_memory()
 
@@ -96,12 +96,12 @@ def serve(settings: Settings, fork_server: ForkServer | None = None) -> None:
         status, ending = 1, ShutdownRequest()
         try:
             status = await run(settings, ending, fork_server)
-        except Exception:  # a service manager can start it anew only once it has ended
+        except Exception:  # the process must exit so that a service manager can restart it
             traceback.print_exc()
         if fork_server is not None:
             fork_server.close()
         await wait_for_drive_processes()
         exit_process(status, restart=ending.restart)
 
-    sys.setswitchinterval(0.0005)  # the event loop waits no longer for threads that code or hash
+    sys.setswitchinterval(0.0005)  # limits how long coding and hashing threads delay the event loop
     uvloop.run(to_the_end())

@@ -1,4 +1,4 @@
-"""The clock's way in: jobs that run again and again, each through the guard with its own policy row."""
+"""Runs background jobs periodically, each through the guard with its own policy."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from node.runtime.scheduling import aligned_delay
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """`work(deadline)`; `name` is the key of its row in JOBS. `interval_s` lies between the end of a run and the next.
+    """A periodic job. `name` is its key in JOBS, and `interval_s` is the time from the end of a run to the next.
 
-    `is_due`, asked before, spares a run through the guard where there is nothing to do.
+    `work` takes a deadline. A run is skipped while `is_due` returns False.
     """
 
     name: str
@@ -29,7 +29,7 @@ class Job:
 
 
 class Runner:
-    """One of the four chokepoints: what a job raises ends that run, never the job."""
+    """Schedules jobs. An exception ends the current run and never the job."""
 
     def __init__(self, guard: Guard, clock: Clock, rng: Rng, log: Log) -> None:
         self._guard = guard
@@ -54,21 +54,21 @@ class Runner:
                 await task
 
     async def once(self, job: Job) -> None:
-        """One run, ended by its policy's bound; what it raises is logged."""
+        """Runs the job once within its policy's timeout, and logs any error."""
         policy = JOBS[job.name]
         deadline = self._clock.monotonic() + policy.total_s
         try:
             await self._guard.run("job", job.name, policy, None, job.work, deadline=deadline)
         except HoldfastError as error:
-            self._log.warning("a job failed", job=job.name, error=str(error))
+            self._log.warning("job failed", job=job.name, error=str(error))
         except Exception:
-            self._log.exception("a job failed unexpectedly", job=job.name)
+            self._log.exception("job failed unexpectedly", job=job.name)
 
     def _is_due(self, job: Job) -> bool:
         try:
             return job.is_due()
         except Exception:
-            self._log.exception("a job failed unexpectedly", job=job.name)
+            self._log.exception("job failed unexpectedly", job=job.name)
             return False
 
     async def _run(self, job: Job) -> None:

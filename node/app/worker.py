@@ -1,13 +1,10 @@
-"""A worker: a process of a node that serves its clients beside others (node.app.workers has the node's side).
+"""A worker: one of several processes of a node that serve S3 clients. node.app.workers is the main process's side.
 
-It is built as a node is, and to the commit protocol it is one: it coordinates what its clients ask, has links of its
-own to all peers, and asks its node's drives over connections of its own. It has no drives' processes to care for,
-nobody asks it anything, and it does no work but its clients'. What its node alone has it asks for by messages: the lock
-server, and all that the node says of itself. It hears each heartbeat that its node hears, and judges peers when
-the node does.
+A worker is built like a node and acts as one in the commit protocol: it coordinates its clients' requests over its
+own connections to the peers and the local drives. It manages no drive processes, accepts no peer requests and runs
+no maintenance. It forwards lock requests and status pages to the main process, which passes on every heartbeat.
 
-It ends with its node's own process, and when that keeps silent for WORKER_SILENT_S: nobody could say then what
-it may still go by.
+A worker exits with the main process, or when that is unresponsive for WORKER_TIMEOUT_S and its state may be stale.
 """
 
 from __future__ import annotations
@@ -45,12 +42,12 @@ from node.identity.drive_copies import DriveCopies
 from node.identity.replica import announced
 from node.limits import (
     ARCHIVE_BYTES,
-    CERTIFICATE_LOOK_S,
-    GAUGES_PAUSE_S,
+    CERTIFICATE_CHECK_INTERVAL_S,
+    GAUGES_INTERVAL_S,
     QUERY_BODY_BYTES,
     RECENT_LOG_LINES,
     RECENT_REQUESTS,
-    WORKER_SILENT_S,
+    WORKER_TIMEOUT_S,
 )
 from node.minio_admin.dispatch import MinioAdminDispatcher
 from node.observe.log import recent
@@ -60,14 +57,14 @@ from node.runtime.scheduling import aligned_delay
 from node.s3.app import S3App
 from node.s3.authorization.principals import PrincipalIdBackfill
 
-REPORT_INTERVAL_S = 0.5  # and they what they did
-WORKER_START_TIMEOUT_S = 10.0  # what a new worker may take until it can serve
-MAX_REPORTED_LATENCIES = 256  # requests whose times a report has
-_STALL_S = 1.0  # a tick so late is this process's own standstill
+REPORT_INTERVAL_S = 0.5  # between reports to the main process
+WORKER_START_TIMEOUT_S = 10.0  # for a new worker to become ready
+MAX_REPORTED_LATENCIES = 256  # per report
+_STALL_S = 1.0  # a tick this late means that this process was stalled
 
 
 class Worker(Node):
-    """`connect(handlers)` gives the line to the node's own process."""
+    """A node that serves only S3 clients. `connect(handlers)` opens the channel to the main process."""
 
     def __init__(
         self,
@@ -91,15 +88,15 @@ class Worker(Node):
         self._took: deque[tuple[float, float]] = deque(maxlen=MAX_REPORTED_LATENCIES)
         self._lines_at = self._requests_at = 0
         super().__init__(settings, machine, incarnation=start.incarnation, number=start.number)
-        self.epochs = self._written = SharedEpochCache(all_heard=False)
+        self.epochs = self._written = SharedEpochCache(forward_observed=False)
         self.notify_bucket_change = self._notify_main_process
         self._metric_sender = MetricsReporter(self.metrics)
         self._last_seen_at = self.clock.monotonic()
 
-    # ---- the node's own process --------------------------------------------------------------------
+    # ---- messages from the main process ---------------------------------------------------------
     def request(self, subject: int, payload: bytes) -> asyncio.Future[bytes]:
         if self._main is None:
-            raise TargetFailed("the worker has just begun")
+            raise TargetFailed("the worker is still starting")
         return self._main.request(subject, payload)
 
     def notify(self, subject: int, payload: bytes) -> None:
@@ -107,14 +104,14 @@ class Worker(Node):
             self._main.notify(subject, payload)
 
     async def _notify_main_process(self, notice: bytes, deadline: float) -> None:
-        with contextlib.suppress(TimeoutError):  # as with a peer that keeps silent
+        with contextlib.suppress(TimeoutError):  # treated like an unresponsive peer
             async with asyncio.timeout(deadline - self.clock.monotonic()):
                 await self.request(Subject.BUCKET, notice)
 
     def _handlers_of_main(self) -> Handlers:
         return {
             Subject.STATE: self._on_update,
-            Subject.FORMAT: self._on_format,
+            Subject.FORMAT: self._on_format_update,
             Subject.IDENTITY: self._on_identity,
             Subject.BUCKET: self._on_bucket,
             Subject.STOP: self._on_stop,
@@ -138,7 +135,7 @@ class Worker(Node):
             self.notify(Subject.WROTE, messages.encode(written))
         return b""
 
-    def _on_format(self, payload: bytes) -> bytes:
+    def _on_format_update(self, payload: bytes) -> bytes:
         update = messages.decode_format_update(payload)
         self._format = decode_format(update.format), update.left_out
         self.bootstrap.cluster = self._format[0]
@@ -155,10 +152,10 @@ class Worker(Node):
             self.gate.bind(drive, b"")
 
     async def _on_identity(self, payload: bytes) -> bytes:
-        # From now on nobody is let in by an older version.
+        # From now on, no request is authenticated against an older version.
         self.announced_identities = max(self.announced_identities, announced(payload))
         if self.engine is None or not self.engine.started:
-            return b""  # it has yet to read them
+            return b""  # the identities have not been loaded yet
         return await self.engine.identity.handle_announcement(payload)
 
     def _on_bucket(self, payload: bytes) -> bytes:
@@ -170,9 +167,9 @@ class Worker(Node):
         self.stopping.set()
         return b""
 
-    # ---- life ----------------------------------------------------------------------------------------
+    # ---- startup and shutdown -------------------------------------------------------------------
     async def start(self) -> None:
-        """Listens when it can serve, or at once where its node waits for the cluster, too."""
+        """Listens when it is ready, or immediately if the node itself is still waiting for its cluster."""
         self.gate.start()
         self._main = await self._connect(self._handlers_of_main())
         self.peers.start()
@@ -184,7 +181,7 @@ class Worker(Node):
         self._spawn(self._tick_loop())
 
     async def until_lost(self) -> None:
-        """The node's own process has ended."""
+        """Waits until the main process has exited."""
         assert self._main is not None
         await asyncio.shield(self._main.lost)
 
@@ -202,7 +199,7 @@ class Worker(Node):
         self._took.append((self.clock.monotonic() - seconds, seconds))
 
     async def _tick_loop(self) -> None:
-        """Reports, and looks whether the node's own process is there, and the certificate still the newest."""
+        """Sends reports, checks that the main process responds, and reloads the certificate."""
         certificates, renew_at = self.machine.certificates, 0.0
         while True:
             pause_s = aligned_delay(self.clock.monotonic(), REPORT_INTERVAL_S)
@@ -211,12 +208,12 @@ class Worker(Node):
             self._report()
             now = self.clock.monotonic()
             if now - due > _STALL_S:
-                self._last_seen_at = now  # what came meanwhile has not been read yet
-            elif now - self._last_seen_at > WORKER_SILENT_S:
-                raise TargetFailed("the node's own process keeps silent")
+                self._last_seen_at = now  # messages that arrived during the stall are still unread
+            elif now - self._last_seen_at > WORKER_TIMEOUT_S:
+                raise TargetFailed("the main process is unresponsive")
             if certificates is not None and now >= renew_at:
-                renew_at = now + CERTIFICATE_LOOK_S
-                with contextlib.suppress(ConfigError, OSError):  # the node tells what is wrong
+                renew_at = now + CERTIFICATE_CHECK_INTERVAL_S
+                with contextlib.suppress(ConfigError, OSError):  # the main process logs the error
                     await certificates.renew()
 
     def _report(self) -> None:
@@ -224,7 +221,7 @@ class Worker(Node):
         running, begun = self.guard.requests.activity()
         lines, self._lines_at = recent.page(self._lines_at, _every, RECENT_LOG_LINES)
         requests, self._requests_at = self.trace.page(self._requests_at, _every, RECENT_REQUESTS)
-        kept = -(-RECENT_REQUESTS // self.settings.workers)  # the node remembers no more in all
+        kept = -(-RECENT_REQUESTS // self.settings.workers)  # this worker's share of the trace
         report = messages.Report(
             pid=self._pid,
             serving=engine is not None,
@@ -245,7 +242,7 @@ class Worker(Node):
         return None if self.settings.audit is None else ForwardedAuditLog(self)
 
     def _s3_app(self) -> S3App:
-        """Clients find the whole S3 port here; what the node says of itself its own process answers."""
+        """Returns the S3 application with health, metrics, IAM and admin requests relayed to the main process."""
         app = super()._s3_app()
         app.relay = Relay(self.request)
         app.query = Relay(self.request, QueryApi.takes, QUERY_BODY_BYTES)
@@ -254,7 +251,7 @@ class Worker(Node):
 
 
 class ForwardedAuditLog:
-    """The audit log of a worker's node, which has each line as soon as its request has ended."""
+    """Sends each audit line to the main process as soon as its request ends."""
 
     def __init__(self, worker: Worker) -> None:
         self.refuses = worker.settings.audit_when_full == "refuse"
@@ -275,7 +272,7 @@ class ForwardedAuditLog:
 
 
 class ForwardedLockServer(LockServer):
-    """The lock server of a worker's node: this one's own table stays empty."""
+    """Sends lock requests to the main process's lock server. Its own table stays empty."""
 
     def __init__(self, worker: Worker, topology: Topology) -> None:
         super().__init__(
@@ -309,13 +306,13 @@ def _pass_on(done: asyncio.Future[bytes], found: asyncio.Future[Reply]) -> None:
         return
     reply = decode_message(done.result())
     if isinstance(reply, Request):
-        found.set_exception(TargetFailed("the lock server answered with a request"))
+        found.set_exception(TargetFailed("the lock server responded with a request"))
     else:
         found.set_result(reply)
 
 
 class WorkerEngine(Engine):
-    """The use cases of a node for the clients of one worker."""
+    """The engine of a worker, which leaves node-wide services to the main process."""
 
     def __init__(self, worker: Worker, topology: Topology) -> None:
         self._worker = worker
@@ -325,7 +322,7 @@ class WorkerEngine(Engine):
         return ForwardedLockServer(self._worker, self.topology)
 
     def _start_services(self) -> None:
-        """Its node vouches for the drives, and has the lock server."""
+        """Does nothing: the main process runs the rollback check and the lock server."""
 
     def _known_keks(self) -> tuple[bytes, ...]:
         return self._worker.keks
@@ -338,7 +335,7 @@ class WorkerEngine(Engine):
 
 
 class _ReadOnlyCopies(DriveCopies):
-    """Its node keeps them."""
+    """Reads the drives' copies of the identities. Only the main process writes them."""
 
     async def keep(self, version: int, data: bytes) -> None:
         pass
@@ -348,7 +345,7 @@ def _jobs(worker: Worker, engine: Engine, _conversion: PrincipalIdBackfill) -> I
     async def judge() -> None:
         engine.cluster.latencies.evaluate(worker.metrics.quorum)
 
-    return (job("gauges", GAUGES_PAUSE_S, judge), *per_process_jobs(engine))
+    return (job("gauges", GAUGES_INTERVAL_S, judge), *per_process_jobs(engine))
 
 
 def _every(_item: object) -> bool:

@@ -1,4 +1,4 @@
-"""A worker's process: what it gets from its node, and its end (node.app.workers.environment has the node's side)."""
+"""The entry point of a worker process: sets up the sockets from the main process, runs the worker and exits."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from node.s3.errors import refusal
 
 
 class NoPeers:
-    """node.app.machine.PeerServer: peers ask the node's own process."""
+    """Implements `PeerServer` without listening, because peers connect to the main process."""
 
     async def start(self, _host: str, port: int) -> int:
         return port
@@ -44,7 +44,7 @@ class NoPeers:
 
 
 def serve(settings: Settings, message: bytes, descriptors: list[int]) -> None:
-    """From the fork to the end (node.app.workers.fork_server)."""
+    """Runs in the forked process until it exits."""
     prepare_memory()
     sys.setswitchinterval(0.0005)  # as in node.app.process
     configure(settings.log_level, node=settings.node)
@@ -81,10 +81,10 @@ def serve(settings: Settings, message: bytes, descriptors: list[int]) -> None:
             await live()
             status = 0
         except (HoldfastError, TimeoutError) as error:
-            get_logger("holdfast.worker").warning("a worker ends", reason=str(error))
+            get_logger("holdfast.worker").warning("worker exiting", reason=str(error))
         except Exception:
             traceback.print_exc()
-        exit_process(status, restart=False)  # without a look at threads, as in node.app.process
+        exit_process(status, restart=False)  # does not wait for threads; see node.app.process
 
     uvloop.run(to_the_end())
 
@@ -96,7 +96,7 @@ def _machine(
     listener: socket.socket,
     arena: int,
 ) -> Machine:
-    """What a node has, but for what its own process alone does, and what that has given."""
+    """Returns a machine that uses the inherited sockets and memory, and has no heartbeats or peer port."""
     system = system_machine(settings.tls)
     for_clients = None if system.certificates is None else system.certificates.context
     return replace(
@@ -112,7 +112,7 @@ def _machine(
 
 
 def _take_connection(drive_socket: socket.socket, drives: list[SharedDrive]) -> None:
-    """To a drive's process that serves from now on."""
+    """Receives a connection to a drive process that has just started."""
     try:
         data, descriptors, _, _ = socket.recv_fds(drive_socket, 2, 1)
     except OSError:

@@ -35,7 +35,7 @@ class ApiHost(Host, Protocol):
 
 
 def build_console(node: ApiHost, s3: S3App) -> App:
-    # Late, with all that they need: see node.console.loading.
+    # Imported here to keep them out of the node's startup time.
     from node.console.app import create_console
     from node.status.cluster_view import ClusterView
 
@@ -68,7 +68,7 @@ def _logins(node: ApiHost) -> CodeFlow:
 
 
 def build_minio_admin(node: ApiHost) -> App:
-    # Late for the same reason: it tells of the cluster in the console's terms.
+    # Imported here because they load the admin API's models.
     from node.minio_admin.api import MinioAdminApi
     from node.minio_admin.body_encryption import BodyCipher
     from node.minio_admin.rolling_restart import RollingRestart
@@ -129,7 +129,7 @@ def build_s3(node: ApiHost, minio_admin: App) -> S3App:
 
 def _migrations(node: ApiHost, s3: S3App) -> Migrations:
     engine = node.ready_engine()
-    from node.migration.admin import Migrations  # with the console's models
+    from node.migration.admin import Migrations  # loads the admin API's models
 
     migration = engine.migration
     return Migrations(

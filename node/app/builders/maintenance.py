@@ -102,7 +102,7 @@ def build_pools(node: Host, lock_service: LockService) -> PoolManager:
 
     return PoolManager(
         settings=node.settings,
-        bootstrap=node.bootstrap,
+        forming=node.bootstrap,
         access=node.drives,
         members=node.membership,
         shake_hands=lambda peer, deadline: node.handshake.shake_hands(

@@ -1,10 +1,9 @@
-"""Messages between a node's own process and one of its workers: questions, answers, and what wants no answer.
+"""Requests, responses and one-way messages between the main process and a worker.
 
     message := length (u32, of the payload) id (u32) kind (u8) subject (u8) payload
 
-What is said within one turn of the event loop leaves together. The end of the connection is the end of the process
-on the other side: everything outstanding fails with TargetFailed. A question has no bound of its own; both sides
-watch each other, and end who keeps silent (node.app.workers.supervisor, node.app.worker).
+Messages of one event loop iteration are sent together. A closed connection means that the other process has exited,
+and pending requests fail with TargetFailed. Requests have no timeout, because each side monitors the other.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from node.errors import TargetFailed
 from node.limits import MIB
 from node.rpc.errors import decode_error, encode_error
 
-MAX_UNSENT_BYTES = 64 * MIB  # between a node's own process and a worker, not taken yet
+MAX_UNSENT_BYTES = 64 * MIB  # a larger backlog closes the connection
 
 Response = bytes | Awaitable[bytes]
 Handler = Callable[[bytes], Response]
@@ -29,7 +28,7 @@ _HEAD = struct.Struct("<IIBB")
 
 
 class MessageChannel(Protocol):
-    """One end of what two processes of a node say to each other. `lost`: the other one has ended."""
+    """One end of a connection between two processes of a node. `lost` completes when the other one exits."""
 
     lost: asyncio.Future[None]
 
@@ -48,7 +47,7 @@ class _Kind(enum.IntEnum):
 
 
 class SocketChannel(asyncio.Protocol):
-    """Line, over a socket. `handlers`: who answers or hears what the other side says, by subject."""
+    """Implements `MessageChannel` over a socket. `handlers` maps subjects to their handlers."""
 
     def __init__(self, handlers: Mapping[int, Handler]) -> None:
         self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -65,7 +64,7 @@ class SocketChannel(asyncio.Protocol):
     async def over(
         cls, connection: socket.socket, handlers: Mapping[int, Handler]
     ) -> SocketChannel:
-        """The end that has this socket."""
+        """Returns a channel over a connected socket."""
         loop = asyncio.get_running_loop()
         _, channel = await loop.create_unix_connection(lambda: cls(handlers), sock=connection)
         return channel
@@ -73,7 +72,7 @@ class SocketChannel(asyncio.Protocol):
     def request(self, subject: int, payload: bytes = b"") -> asyncio.Future[bytes]:
         future: asyncio.Future[bytes] = self._loop.create_future()
         if self.lost.done():
-            future.set_exception(TargetFailed("the other process of this node has ended"))
+            future.set_exception(TargetFailed("the other process of this node has exited"))
             return future
         self._next_id = (self._next_id + 1) & 0xFFFFFFFF
         self._waiting[self._next_id] = future
@@ -87,7 +86,7 @@ class SocketChannel(asyncio.Protocol):
         if self._transport is not None:
             self._transport.close()
 
-    # ---- out -----------------------------------------------------------------------------------------
+    # ---- sending --------------------------------------------------------------------------------
     def _put(self, message_id: int, kind: _Kind, subject: int, payload: bytes) -> None:
         if self.lost.done():
             return
@@ -102,9 +101,9 @@ class SocketChannel(asyncio.Protocol):
             return
         transport.write(b"".join(out))
         if transport.get_write_buffer_size() > MAX_UNSENT_BYTES:
-            transport.abort()  # whoever takes nothing any more is as good as gone
+            transport.abort()  # treat a process that does not read as exited
 
-    # ---- in ------------------------------------------------------------------------------------------
+    # ---- receiving ------------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport  # type: ignore[assignment]
 
@@ -114,7 +113,7 @@ class SocketChannel(asyncio.Protocol):
         waiting, self._waiting = self._waiting, {}
         for future in waiting.values():
             if not future.done():
-                future.set_exception(TargetFailed("the other process of this node has ended"))
+                future.set_exception(TargetFailed("the other process of this node has exited"))
         for task in self._tasks:
             task.cancel()
 
@@ -147,7 +146,7 @@ class SocketChannel(asyncio.Protocol):
     def _respond(self, message_id: int, subject: int, payload: bytes) -> None:
         try:
             answer = self._handlers[subject](payload)
-        except Exception as error:  # the chokepoint: whatever a handler raises becomes an answer
+        except Exception as error:  # every handler error becomes a response
             self._fail(message_id, error)
             return
         if isinstance(answer, bytes):
@@ -160,7 +159,7 @@ class SocketChannel(asyncio.Protocol):
     def _on_handler_done(self, message_id: int, done: asyncio.Future[bytes]) -> None:
         self._tasks.discard(done)
         if done.cancelled():
-            self._fail(message_id, TargetFailed("the question was given up"))
+            self._fail(message_id, TargetFailed("the request was cancelled"))
         elif (error := done.exception()) is not None:
             self._fail(message_id, error)
         else:

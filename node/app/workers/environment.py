@@ -1,4 +1,4 @@
-"""Where the workers of a node are at home: their processes, listening sockets, memory, and ways to the drives."""
+"""Operating system resources of a node's workers: processes, listening sockets, shared memory, drive connections."""
 
 from __future__ import annotations
 
@@ -22,42 +22,42 @@ Handlers = Mapping[int, Callable[[bytes], Response]]
 
 
 class WorkerHandle(Protocol):
-    """A worker's process, as its node has hold of it."""
+    """The main process's handle to a worker process."""
 
     @property
     def line(self) -> MessageChannel: ...
 
     def kill(self, pid: int) -> None:
-        """At once; `line` tells when it has ended."""
+        """Kills the process. `line.lost` completes when it has exited."""
         ...
 
     def close(self) -> None:
-        """It has ended: what it had is given up."""
+        """Releases the resources of an exited process."""
         ...
 
 
 class WorkerEnvironment(Protocol):
-    """The seam to the machine; a simulation has another one."""
+    """Creates workers and their listening sockets. The simulation has its own implementation."""
 
     async def listen(self, host: str, port: int, count: int) -> None:
-        """CannotListen where another program has the port."""
+        """Raises CannotListen if another program uses the port."""
         ...
 
     async def spawn(self, start: messages.Start, handlers: Handlers) -> WorkerHandle:
-        """A new process. OSError: not now; ConnectionError: never again."""
+        """Starts a worker. Raises ConnectionError for a permanent failure, and another OSError otherwise."""
         ...
 
     async def suspend_listener(self, index: int) -> None:
-        """Clients meet the other workers until the next one at this place can serve."""
+        """Sends new connections to the other workers until this one's replacement listens."""
         ...
 
     def close(self) -> None:
-        """Nobody is accepted any more."""
+        """Stops accepting connections."""
         ...
 
 
 class WorkerProcess:
-    """Hired, on this system."""
+    """Implements `WorkerHandle` for a real process."""
 
     def __init__(self, start: messages.Start) -> None:
         self.start = start
@@ -69,20 +69,20 @@ class WorkerProcess:
 
     @property
     def line(self) -> MessageChannel:
-        assert self.channel is not None, "it has begun"
+        assert self.channel is not None, "the worker has not started"
         return self.channel
 
     def connect(self, index: int, drive: DriveProcess) -> None:
-        """Hands a connection to the drive's present process over, if there is one."""
+        """Sends the worker a connection to the drive's process, if that is running."""
         connection = drive.connect(self.start.number, self.arena, self.start.arena_bytes)
         if connection is not None:
-            with connection, contextlib.suppress(OSError):  # a worker that has ended needs none
+            with connection, contextlib.suppress(OSError):  # the worker may have exited
                 socket.send_fds(
                     self.drive_socket, [index.to_bytes(2, "big")], [connection.fileno()]
                 )
 
     def kill(self, pid: int) -> None:
-        if not self.line.lost.done():  # else the number may be another's
+        if not self.line.lost.done():  # otherwise the pid may have been reused
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         self.line.close()
@@ -99,26 +99,26 @@ class WorkerProcess:
 
 
 class SystemEnvironment:
-    """Workplace of production. `drives`: in the order of the node's volumes."""
+    """Implements `WorkerEnvironment` for production. `drives` is in the order of the node's volumes."""
 
     def __init__(self, fork_server: ForkServer, drives: Sequence[DriveProcess]) -> None:
         self._fork_server = fork_server
         self._drives = drives
         self._address = ("", 0)
-        self._listeners: dict[int, socket.socket] = {}  # by place
+        self._listeners: dict[int, socket.socket] = {}  # by worker index
         self._processes: dict[WorkerProcess, None] = {}
         for index, drive in enumerate(drives):
             drive.on_start = partial(self._drive_started, index)
 
     async def listen(self, host: str, port: int, count: int) -> None:
         self._address = host, port
-        (await listening(host, port)).close()  # it would be shared with any other of this user
+        (await listening(host, port)).close()  # detects a conflict that a shared socket would hide
         for index in range(1, count + 1):
             self._listeners[index] = await listening(host, port, shared=True)
 
     async def suspend_listener(self, index: int) -> None:
         self._listeners[index].close()
-        with contextlib.suppress(CannotListen):  # another try comes soon
+        with contextlib.suppress(CannotListen):  # retried at the next restart
             self._listeners[index] = await listening(*self._address, shared=True, backlog=None)
 
     def close(self) -> None:

@@ -1,8 +1,7 @@
-"""Where workers come from: a process that has the whole program in memory, and forks one whenever the node asks.
+"""A process that holds the loaded program in memory and forks a worker on request.
 
-Theory of operation. It is forked itself before the node has a thread or an event loop, so nothing of those is ever
-copied. A worker is there within moments, and shares the memory of the program with the others. Nobody outlives the
-node: the kernel kills the nursery when the node's process ends, and the workers when the nursery does.
+It is forked before the node has a thread or an event loop, so neither is ever copied. Workers start quickly and
+share the program's memory. The kernel kills the fork server when the main process exits, and then the workers.
 """
 
 from __future__ import annotations
@@ -21,12 +20,12 @@ _DESCRIPTORS = 8
 _MESSAGE_BYTES = 4096
 _DEATH_SIGNAL, _NAME = 1, 15  # PR_SET_PDEATHSIG, PR_SET_NAME of prctl(2)
 
-# A worker's whole life: what the node wrote to it, and the descriptors that came along.
+# The main function of a worker. It takes the start message and the file descriptors sent with it.
 Work = Callable[[bytes, list[int]], None]
 
 
 class ForkServer:
-    """The node's end. Make it before anything starts a thread."""
+    """Starts and controls the fork server. Create it before any thread exists."""
 
     def __init__(self, work: Work) -> None:
         self._socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -38,22 +37,22 @@ class ForkServer:
         self._socket.setblocking(False)
 
     def spawn(self, message: bytes, descriptors: Sequence[int]) -> None:
-        """Starts a worker. ConnectionError: the nursery is gone, and no worker will ever come."""
+        """Starts a worker. Raises ConnectionError if the fork server has exited, which is permanent."""
         socket.send_fds(self._socket, [message], list(descriptors))
 
     def close(self) -> None:
-        """It ends, and with it the workers that are left."""
+        """Stops the fork server and its remaining workers."""
         self._socket.close()
 
 
 def _serve(connection: socket.socket, node: int, work: Work) -> None:
-    """The nursery's process."""
+    """The main loop of the fork server."""
     try:
         _exit_with_parent(node, "holdfast-crew")
-        signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # who has ended leaves nothing behind
-        for number in (signal.SIGINT, signal.SIGTERM):  # the node tells when it is time
+        signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # avoids zombie processes
+        for number in (signal.SIGINT, signal.SIGTERM):  # the main process controls shutdown
             signal.signal(number, signal.SIG_IGN)
-        gc.freeze()  # a collection would copy the pages of all that is shared
+        gc.freeze()  # garbage collection would copy the shared pages
         me = os.getpid()
         while True:
             message, descriptors, _, _ = socket.recv_fds(connection, _MESSAGE_BYTES, _DESCRIPTORS)
@@ -74,19 +73,19 @@ def _serve(connection: socket.socket, node: int, work: Work) -> None:
 
 
 def _fork() -> int:
-    """-1: there is no memory for another process now; the node sees its connection close, and asks again."""
+    """Returns -1 if the fork fails. The main process then sees the connection close and retries."""
     try:
         return os.fork()
     except OSError as error:
-        print(f"holdfast: no worker can be started: {error}", file=sys.stderr, flush=True)
+        print(f"holdfast: cannot start a worker: {error}", file=sys.stderr, flush=True)
         return -1
 
 
 def _exit_with_parent(parent: int, name: str) -> None:
-    """This process ends when its parent does, however that ends."""
+    """Names this process and makes the kernel kill it when its parent exits."""
     with contextlib.suppress(OSError, AttributeError):
         prctl = ctypes.CDLL(None).prctl
         prctl(_DEATH_SIGNAL, signal.SIGKILL)
         prctl(_NAME, name.encode())
-    if os.getppid() != parent:  # it ended before that was said
+    if os.getppid() != parent:  # the parent exited before the prctl call
         os._exit(0)

@@ -1,4 +1,4 @@
-"""Heartbeats that a node's own process gets, for its workers to hear as well."""
+"""Heartbeat senders for a node with workers: the main process sends heartbeats and forwards the responses."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from node.runtime.ports import HeartbeatSender
 
 
 class ForwardingHeartbeats:
-    """node.runtime.ports.HeartbeatSender: another one, and `forward(peer, beat, round trip)` for each answer."""
+    """Wraps a `HeartbeatSender` and also passes each response to `forward(peer, heartbeat, rtt_s)`."""
 
     def __init__(
         self, sender: HeartbeatSender, forward: Callable[[str, bytes, float], None]
@@ -37,7 +37,7 @@ class ForwardingHeartbeats:
 
 
 class NoHeartbeats:
-    """Of a worker: its node speaks for it."""
+    """The `HeartbeatSender` of a worker, which sends nothing."""
 
     def start(self, *_: object) -> None:
         pass

@@ -1,16 +1,16 @@
-"""Numbers of locks' owners: processes of one node share its name, and each has numbers of its own."""
+"""Gives each process of a node its own range of lock owner numbers, because they all share the node's name."""
 
 from __future__ import annotations
 
 _BITS = 40
-LOCK_SERVICE_OWNERS = 1 << 62  # those of the engine's lock service lie above the writers'
+LOCK_SERVICE_OWNERS = 1 << 62  # keeps the lock service's numbers apart from the coordinator's
 
 
 def first_owner(number: int) -> int:
-    """Where the numbers begin of the process with this number among those of the node."""
+    """Returns the start of the range of the process with this number."""
     return number << _BITS
 
 
 def owner_process(attempt: int) -> int:
-    """Which process a lock's owner belongs to."""
+    """Returns the number of the process that an owner number belongs to."""
     return (attempt & (LOCK_SERVICE_OWNERS - 1)) >> _BITS

@@ -1,4 +1,4 @@
-"""What a node's own process and its workers say to each other (node.app.workers.channel)."""
+"""The messages that the main process and its workers exchange over node.app.workers.channel."""
 
 from __future__ import annotations
 
@@ -11,73 +11,71 @@ from node.observe.worker_metrics import MetricsReport
 
 
 class Subject(enum.IntEnum):
-    """Both ends are of one program: numbers may change."""
+    """Message types. Both ends run the same version, so the numbers may change."""
 
-    # asked or told by workers
-    LOCK = 1  # a request to the node's lock server; -> granted (u8), its answer. Told: nobody waits
-    RELAY = 2  # Relayed -> Answered
+    # sent by workers
+    LOCK = 1  # a request or one-way message for the node's lock server
+    RELAY = 2  # RelayedRequest; the response is a RelayedResponse
     REPORT = 3
     WROTE = 4  # Written: epochs of keys
     AUDIT = 10  # a line of the audit log
-    # by both
-    BUCKET = 5  # what is remembered of a bucket is old
-    # asked or told by the node
+    # sent by both
+    BUCKET = 5  # invalidates a cached bucket
+    # sent by the main process
     STATE = 6
     FORMAT = 7
-    IDENTITY = 8  # a version of the identities is there: apply it
+    IDENTITY = 8  # announces a new version of the identities
     STOP = 9
 
 
 class Start(msgspec.Struct, array_like=True, frozen=True):
-    """To the nursery. `number` is no other process's of this node, ever; `index`: whose place it takes, from 1."""
+    """Starts a worker. `number` is never reused in this node; `index` is the worker's position, from 1."""
 
     number: int
     index: int
     incarnation: int
     arena_bytes: int
-    listen_early: bool  # it listens before it knows the cluster: the node does not know it either
-    keks: tuple[bytes, ...] = ()  # of the identities, which take long to find
+    listen_early: bool  # the node is still waiting for its cluster
+    keks: tuple[bytes, ...] = ()  # the identities' key encryption keys, which are slow to derive
 
 
 Written = tuple[tuple[int, bytes, bytes, bool], ...]  # set, key, epoch, whether it is an object
 
 
 class StateUpdate(msgspec.Struct, array_like=True, frozen=True):
-    """Ten times a second. `heartbeats`: heartbeats of peers: who answered with it, if one did; it; the round trip."""
+    """Sent ten times a second. A heartbeat is (peer, data, rtt_s); the peer is "" unless it is a response."""
 
     heartbeats: tuple[tuple[str, bytes, float], ...]
-    identity: int  # the version that the node has
+    identity: int  # version of the node's identities
     written: Written
-    audit_full: bool  # the audit log takes no more lines
+    audit_full: bool
 
 
 class FormatUpdate(msgspec.Struct, array_like=True, frozen=True):
-    """`format`: of the cluster (node.drives.format); `left_out`: drives of this node that are none of it."""
+    """The encoded cluster format (node.drives.format), and the local drives that do not belong to it."""
 
     format: bytes
     left_out: tuple[int, ...]
 
 
 class Report(msgspec.Struct, array_like=True, frozen=True):
-    """What a worker did since its last one, and what it goes by now."""
+    """A worker's activity since its last report, and the revisions that it uses."""
 
     pid: int
     serving: bool
-    running: int  # client requests under way, and how many there were since its start
+    running: int  # client requests in flight; `begun` counts them since startup
     begun: int
-    took: tuple[
-        tuple[float, float], ...
-    ]  # when some of them began (monotonic), and how long they took
+    took: tuple[tuple[float, float], ...]  # sampled requests: (monotonic start, seconds)
     revision: int  # of the cluster's format
     view: int
-    placement: int  # the oldest that a request of it still goes by
+    placement: int  # the oldest that one of its requests still uses
     share: MetricsReport
     lines: tuple[bytes, ...]
     requests: tuple[TracedRequest, ...]
 
 
 class RelayedRequest(msgspec.Struct, array_like=True, frozen=True):
-    """A client's request for the node's own process, by its ASGI scope. `ending`: why the body is cut short."""
+    """The ASGI scope and body of a relayed request. `ending` is the message type that truncated the body."""
 
     method: str
     path: str

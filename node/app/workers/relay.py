@@ -1,7 +1,4 @@
-"""Requests that a node's own process answers, whichever worker their client has met: health, metrics, identities.
-
-They are few and small, so each goes over and comes back in one piece.
-"""
+"""Relays health, metrics, IAM and admin requests from a worker to the main process, each as a single message."""
 
 from __future__ import annotations
 
@@ -19,9 +16,9 @@ from node.app.workers.messages import (
 from node.errors import HoldfastError, Shed
 from node.guard.bulkhead import Bulkhead
 from node.http.asgi import STALLED, TLS, Message, Receive, Scope, Send, with_receive_timeout
-from node.limits import FORMS_AT_ONCE, FORMS_WAITING
+from node.limits import FORM_CONCURRENCY, FORMS_WAITING
 
-RELAY_TIMEOUT_S = 60.0  # for what the node's own process answers in a worker's place
+RELAY_TIMEOUT_S = 60.0
 _UNAVAILABLE = b"the node is busy, or stopping"
 _REFUSED = RelayedResponse(
     503,
@@ -31,7 +28,7 @@ _REFUSED = RelayedResponse(
 
 
 class Relay:
-    """At a worker: an ASGI application for the requests that `takes` says are not its own."""
+    """An ASGI application in a worker that relays the requests that `takes` selects. `max_bytes` limits the body."""
 
     def __init__(
         self,
@@ -39,11 +36,12 @@ class Relay:
         takes: Callable[[Scope], bool] = lambda _scope: True,
         max_bytes: int = 0,
     ) -> None:
-        """`max_bytes`: of a body that anybody would look at."""
         self.takes = takes
         self._request = request
         self._max_bytes = max_bytes
-        self._bulkhead = Bulkhead("requests to the node itself", FORMS_AT_ONCE, FORMS_WAITING)
+        self._bulkhead = Bulkhead(
+            "requests relayed to the main process", FORM_CONCURRENCY, FORMS_WAITING
+        )
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if not self._max_bytes:
@@ -89,7 +87,7 @@ async def _send_response(response: RelayedResponse, send: Send) -> None:
 
 
 async def _read_body(receive: Receive, max_bytes: int) -> tuple[bytes, str]:
-    """The body, as far as anybody may want it; and "", or the type of the message that ended it early."""
+    """Returns the body, up to the limit, and the type of the message that ended it early or ""."""
     body = bytearray()
     while True:
         message = await receive()
@@ -99,11 +97,11 @@ async def _read_body(receive: Receive, max_bytes: int) -> tuple[bytes, str]:
         if not message.get("more_body", False):
             return bytes(body), ""
         if len(body) > max_bytes:
-            return bytes(body), STALLED  # it is refused for its length before anybody gets so far
+            return bytes(body), STALLED  # the handler rejects the length before it reads this far
 
 
 async def answer(app: Callable[[Scope, Receive, Send], Awaitable[None]], payload: bytes) -> bytes:
-    """At the node's own process: has `app` answer what a worker relayed."""
+    """Runs a relayed request through `app` in the main process and returns the encoded response."""
     relayed = decode_relayed(payload)
     scope: Scope = {
         "type": "http",

@@ -1,4 +1,4 @@
-"""The epochs of keys that a process of a node knows, and tells the others of: a write may guess its base by them."""
+"""An epoch cache whose new entries are sent to the node's other processes, so that their writes can guess a base."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from node.quorum.epoch_cache import EpochCache
 
 
 class SharedEpochCache(EpochCache):
-    """`all_heard`: what was heard is passed on, too, and not only what was written here."""
+    """Collects local writes for sending and, with `forward_observed`, also commits observed from others."""
 
-    def __init__(self, *, all_heard: bool) -> None:
+    def __init__(self, *, forward_observed: bool) -> None:
         super().__init__()
-        self._forward_observed = all_heard
+        self._forward_observed = forward_observed
         self._unsent: dict[tuple[int, bytes], tuple[bytes, bool]] = {}
 
     def wrote(self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool) -> None:
@@ -24,10 +24,10 @@ class SharedEpochCache(EpochCache):
             self._note(set_index, key, epoch, is_object)
 
     def _note(self, set_index: int, key: bytes, epoch: bytes, is_object: bool) -> None:
-        if len(self._unsent) < EPOCH_CACHE_KEYS:  # nobody remembers more
+        if len(self._unsent) < EPOCH_CACHE_KEYS:  # receivers cache no more than this
             self._unsent[set_index, key] = epoch, is_object
 
     def take(self) -> tuple[tuple[int, bytes, bytes, bool], ...]:
-        """The news since the last time."""
+        """Returns and clears the unsent entries."""
         unsent, self._unsent = self._unsent, {}
         return tuple((at, key, epoch, of) for (at, key), (epoch, of) in unsent.items())

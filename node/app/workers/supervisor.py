@@ -1,13 +1,11 @@
-"""The workers of a node: started, told, heard, and replaced where they end.
+"""Starts a node's workers, exchanges state with them, and replaces those that exit (docs/decisions/0027).
 
-Theory of operation (docs/decisions/0027). The node's own process keeps what there is once: drives' processes,
-heartbeats, the lock server, jobs, the console, what peers ask. Workers serve clients. Each has its place, with a
-listening socket of its own on the same port, which the node keeps open: who connects while a worker is replaced waits
-for the next one. A worker hears every heartbeat that the node hears, and goes by it as another node would. The node
-goes by the reports of its workers where it speaks for all of them: how old the placement is that requests still go by,
-how many clients there are, what was counted and logged.
+The main process runs the drive processes, heartbeats, lock server, jobs, console and peer port. Workers serve S3
+clients. Each has its own listening socket on the shared port, which the main process keeps open, so connections
+wait while a worker is replaced. Workers receive every heartbeat. Their reports give the main process the oldest
+placement in use, request counts, metrics and logs.
 
-A worker that says nothing for WORKER_SILENT_S, or did not hear in time that a bucket was changed, is killed.
+A worker is killed if it is unresponsive for WORKER_TIMEOUT_S or does not confirm a bucket change in time.
 """
 
 from __future__ import annotations
@@ -21,7 +19,7 @@ from locks.messages import encode as encode_lock
 from node.app.audit import AuditSink
 from node.app.builders.data_path import DataPath
 from node.app.machine import App
-from node.app.workers import messages as letters
+from node.app.workers import messages as ipc
 from node.app.workers.channel import MessageChannel, Response
 from node.app.workers.environment import WorkerEnvironment, WorkerHandle
 from node.app.workers.lock_owners import owner_process
@@ -33,7 +31,12 @@ from node.drives.boot import DriveProbe
 from node.drives.format import Format, encode_format
 from node.errors import HoldfastError
 from node.identity.replica import VERSION_NAME
-from node.limits import BUCKET_NOTIFY_TIMEOUT_S, LOCK_ATTEMPT_S, LOCK_TABLE_ENTRIES, WORKER_SILENT_S
+from node.limits import (
+    BUCKET_NOTIFY_TIMEOUT_S,
+    LOCK_ATTEMPT_S,
+    LOCK_TABLE_ENTRIES,
+    WORKER_TIMEOUT_S,
+)
 from node.observe.log import get_logger, recent
 from node.observe.worker_metrics import MetricsMerger
 from node.quorum import messages
@@ -45,26 +48,24 @@ from node.s3.app import S3App
 from node.status import ports
 from node.storage_engine.worker_handoff import MAX_CALLERS
 
-WORKER_TICK_S = 0.1  # how often a node with workers tells them what it heard,
-RESTART_BACKOFF_S = 0.1  # before another worker takes the place of one that ended,
-MAX_RESTART_BACKOFF_S = 10.0  # and while they keep ending
-NO_REVISION = 1 << 62  # what workers go by where there are none: newer than everything
-_STALL_S = 1.0  # a tick so late is this process's own standstill
-_LONG_BACKOFF_S = 1.0  # longer than clients should wait for the next worker of a place
-_NOTIFY_TIMEOUT_S = (
-    BUCKET_NOTIFY_TIMEOUT_S - 1.0
-)  # for workers to hear what the one who asks waits for
+WORKER_TICK_S = 0.1  # between state updates to the workers
+RESTART_BACKOFF_S = 0.1  # before an exited worker is replaced
+MAX_RESTART_BACKOFF_S = 10.0  # if workers keep exiting
+NO_REVISION = 1 << 62  # newer than every revision; used when there are no workers
+_STALL_S = 1.0  # a tick this late means that this process was stalled
+_LONG_BACKOFF_S = 1.0  # longer than clients should wait for a replacement
+_NOTIFY_TIMEOUT_S = BUCKET_NOTIFY_TIMEOUT_S - 1.0
 
 
 class Engine(ports.Engine, Protocol):
-    """node.app.engine.Engine."""
+    """The parts of node.app.engine.Engine that the supervisor uses."""
 
     data_path: DataPath
     throttle: Throttle
 
 
 class Host(ports.Node, Protocol):
-    """node.app.compose.Node."""
+    """The parts of node.app.compose.Node that the supervisor uses."""
 
     s3: S3App
     audit: AuditSink | None
@@ -76,20 +77,20 @@ class Host(ports.Node, Protocol):
 
 
 class WorkerSlot:
-    """One place, whichever worker has it now."""
+    """The state of one worker position, which outlives each process that fills it."""
 
     def __init__(self, index: int) -> None:
         self.index = index
         self.number = 0
-        self.is_early = False  # it listens before it can serve
+        self.is_early = False  # the worker listens before it is ready
         self.process: WorkerHandle | None = None
         self.last_seen_at = 0.0
-        self.report: letters.Report | None = None
-        # What it was told when it began, and goes by until it says something else: format, view, placement.
+        self.report: ipc.Report | None = None
+        # The format, view and placement revisions that the worker uses until its first report.
         self.initial_revisions = (NO_REVISION, NO_REVISION, NO_REVISION)
 
     def begin(self, number: int, *, is_early: bool) -> None:
-        """Another worker comes."""
+        """Resets the state for a new process."""
         self.number, self.is_early, self.report = number, is_early, None
 
     @property
@@ -97,19 +98,18 @@ class WorkerSlot:
         return self.process is not None and self.report is not None and self.report.serving
 
     def kill(self) -> None:
-        """At once."""
         if self.process is not None and self.report is not None:
             self.process.kill(self.report.pid)
         elif self.process is not None:
-            self.process.line.close()  # on which it ends by itself
+            self.process.line.close()  # the worker exits when its channel closes
 
 
 class Supervisor:
-    """`arena_bytes`: of each worker."""
+    """Manages the workers from the main process. `arena_bytes` is the size of each worker's arena."""
 
     def __init__(self, node: Host, environment: WorkerEnvironment, arena_bytes: int) -> None:
         self._node = node
-        self.epochs = SharedEpochCache(all_heard=True)
+        self.epochs = SharedEpochCache(forward_observed=True)
         self._environment = environment
         self._arena_bytes = arena_bytes
         self._clock = node.clock
@@ -121,11 +121,11 @@ class Supervisor:
         self._format = b""
         self._heartbeats: list[tuple[str, bytes, float]] = []
         self._newest: dict[str, tuple[str, bytes, float]] = {}  # the last heartbeat of each peer
-        self._begun = 0  # client requests of workers that have ended
+        self._begun = 0  # client requests of workers that have exited
 
-    # ---- life ----------------------------------------------------------------------------------------
+    # ---- starting and stopping workers ----------------------------------------------------------
     async def listen(self, host: str, port: int) -> None:
-        """CannotListen where another program has the port."""
+        """Raises CannotListen if another program uses the port."""
         await self._environment.listen(host, port, len(self._slots))
 
     def start(self) -> None:
@@ -134,7 +134,7 @@ class Supervisor:
         self._tasks.append(loop.create_task(self._tick_loop()))
 
     async def stop(self, grace_s: float) -> None:
-        """Workers let their requests end; whoever has not ended then is killed."""
+        """Lets the workers drain their requests, and kills those that still run after `grace_s`."""
         self._stopping = True
         self._environment.close()
         lines = self._channels()
@@ -149,15 +149,16 @@ class Supervisor:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def _supervise(self, slot: WorkerSlot) -> None:
-        """There is always a worker at this place, or will be in a moment."""
+        """Keeps a worker running in the slot, with exponential backoff between restarts."""
         pause_s = RESTART_BACKOFF_S
         while True:
             began = self._clock.monotonic()
             try:
                 await self._run_worker(slot)
             except OSError as error:
-                self._log.error("no worker can be started", worker=slot.index, reason=str(error))
-                if isinstance(error, BrokenPipeError | ConnectionError):  # nor ever will be
+                self._log.error("worker failed to start", worker=slot.index, reason=str(error))
+                # The fork server has exited.
+                if isinstance(error, BrokenPipeError | ConnectionError):
                     self._node.ending.ask(restart=True)
                     return
             if self._stopping:
@@ -166,7 +167,7 @@ class Supervisor:
             pause_s = RESTART_BACKOFF_S if lived_s > MAX_RESTART_BACKOFF_S else pause_s
             self._node.metrics.process.worker_ended()
             self._log.warning(
-                "a worker ended, another one takes its place",
+                "worker exited; restarting it",
                 worker=slot.index,
                 seconds=round(lived_s, 3),
             )
@@ -177,7 +178,7 @@ class Supervisor:
 
     async def _run_worker(self, slot: WorkerSlot) -> None:
         self._number += 1
-        assert self._number < MAX_CALLERS, "numbers are never used again"
+        assert self._number < MAX_CALLERS, "worker numbers are exhausted"
         slot.begin(self._number, is_early=not self._format)
         metric_receiver = MetricsMerger(self._node.metrics)
         try:
@@ -196,13 +197,13 @@ class Supervisor:
                 self._begun += slot.report.begun
             self._gauge()
             self._unlock(slot.number)
-            # Who waited in a queue then may have been granted a lock since.
+            # A request that was still queued may be granted a lock later.
             loop = asyncio.get_running_loop()
             loop.call_later(2 * LOCK_ATTEMPT_S, self._unlock, slot.number)
 
-    def _start_message(self, slot: WorkerSlot) -> letters.Start:
+    def _start_message(self, slot: WorkerSlot) -> ipc.Start:
         engine = self._node.engine
-        return letters.Start(
+        return ipc.Start(
             number=slot.number,
             index=slot.index,
             incarnation=self._node.incarnation,
@@ -212,20 +213,18 @@ class Supervisor:
         )
 
     def _send_initial_state(self, line: MessageChannel) -> None:
-        """What the node has heard so far, so that the worker need not wait for it."""
+        """Sends the current state, so that a new worker need not wait for the next updates."""
         alive = self._node.membership.alive()
         heartbeats = tuple(beat for peer, beat in self._newest.items() if peer in alive)
         line.notify(
             Subject.STATE,
-            letters.encode(
-                letters.StateUpdate(heartbeats, self._identity(), (), self._audit_full())
-            ),
+            ipc.encode(ipc.StateUpdate(heartbeats, self._identity(), (), self._audit_full())),
         )
         if self._format:
             line.notify(Subject.FORMAT, self._format)
 
     def _unlock(self, number: int) -> None:
-        """What a worker held when it ended: others need not wait until its leases are over."""
+        """Releases the locks of an exited worker, so that other requests need not wait for the leases to expire."""
         engine, now = self._node.engine, self._clock.monotonic()
         if engine is None or self._stopping:
             return
@@ -238,18 +237,18 @@ class Supervisor:
         for owner, resources in held.items():
             release = encode_lock(Release(tuple(sorted(resources)), owner))
             message = messages.Finish(release=release)
-            engine.cluster.finish(members, message, deadline=now + WORKER_SILENT_S)
+            engine.cluster.finish(members, message, deadline=now + WORKER_TIMEOUT_S)
 
-    # ---- what workers are told -----------------------------------------------------------------------
+    # ---- messages to workers --------------------------------------------------------------------
     def on_heartbeat(self, peer: str, beat: bytes, rtt_s: float) -> None:
-        """A peer's heartbeat came: by itself, or as an answer of `peer`."""
+        """Queues a heartbeat for the workers. `peer` is "" unless it is a response."""
         self._heartbeats.append((peer, beat, rtt_s))
         self._newest[peer or _sender(beat)] = self._heartbeats[-1]
 
     def on_format(self, cluster: Format, drives: Sequence[DriveProbe]) -> None:
-        """The node knows its cluster, or it has changed."""
+        """Sends a new or changed cluster format to the workers."""
         left_out = tuple(each.drive for each in drives if each.is_another)
-        self._format = letters.encode(letters.FormatUpdate(encode_format(cluster), left_out))
+        self._format = ipc.encode(ipc.FormatUpdate(encode_format(cluster), left_out))
         for line in self._channels():
             line.notify(Subject.FORMAT, self._format)
 
@@ -263,45 +262,48 @@ class Supervisor:
         return self._node.audit is not None and self._node.audit.full
 
     async def _tick_loop(self) -> None:
-        """Tells the news, and looks who keeps silent."""
+        """Sends state updates and kills unresponsive workers."""
         due = self._clock.monotonic()
         while True:
             pause_s = aligned_delay(self._clock.monotonic(), WORKER_TICK_S)
             due = self._clock.monotonic() + pause_s
             await self._clock.sleep(pause_s)
             heartbeats, self._heartbeats = tuple(self._heartbeats), []
-            update = letters.StateUpdate(
+            update = ipc.StateUpdate(
                 heartbeats, self._identity(), self.epochs.take(), self._audit_full()
             )
-            encoded = letters.encode(update)
+            encoded = ipc.encode(update)
             for line in self._channels():
                 line.notify(Subject.STATE, encoded)
             now = self._clock.monotonic()
             for slot in self._slots:
                 if now - due > _STALL_S:
-                    slot.last_seen_at = now  # what they said has not been read yet
-                elif slot.process is not None and now - slot.last_seen_at > WORKER_SILENT_S:
-                    self._log.warning("a worker keeps silent: it is ended", worker=slot.index)
+                    # Reports that arrived during the stall are still unread.
+                    slot.last_seen_at = now
+                elif slot.process is not None and now - slot.last_seen_at > WORKER_TIMEOUT_S:
+                    self._log.warning("worker unresponsive; killing it", worker=slot.index)
                     slot.kill()
 
     async def notify_bucket_change(self, notice: bytes, deadline: float) -> bool:
-        """Whether by then no worker goes by what it remembers of the bucket. Who has not heard soon is killed."""
-        asked = self._request_all(Subject.BUCKET, notice)
-        for answer, slot in asked.items():
+        """Returns whether all workers dropped the cached bucket by the deadline. A worker that is late is killed."""
+        requests = self._request_all(Subject.BUCKET, notice)
+        for answer, slot in requests.items():
             asyncio.get_running_loop().call_later(
                 _NOTIFY_TIMEOUT_S, self._kill_if_unconfirmed, slot, slot.number, answer
             )
-        return await self._confirmed_by(asked, deadline)
+        return await self._confirmed_by(requests, deadline)
 
     def _kill_if_unconfirmed(
         self, slot: WorkerSlot, number: int, answer: asyncio.Future[bytes]
     ) -> None:
         if not answer.done() and slot.number == number:
-            self._log.warning("a worker did not hear of a change: it is ended", worker=slot.index)
+            self._log.warning(
+                "worker did not confirm a bucket change; killing it", worker=slot.index
+            )
             slot.kill()
 
     async def notify_identity_change(self, announcement: bytes, deadline: float) -> None:
-        """Who does not hear it now hears it with the news, and lets nobody in until it has read them."""
+        """Announces new identities. A worker that misses this learns of them from the next state update."""
         await self._confirmed_by(self._request_all(Subject.IDENTITY, announcement), deadline)
 
     def _request_all(
@@ -313,9 +315,11 @@ class Supervisor:
             if slot.process is not None
         }
 
-    async def _confirmed_by(self, asked: Iterable[asyncio.Future[bytes]], deadline: float) -> bool:
-        """Who has ended remembers nothing."""
-        waiting = list(asked)
+    async def _confirmed_by(
+        self, requests: Iterable[asyncio.Future[bytes]], deadline: float
+    ) -> bool:
+        """Returns whether every request finished by the deadline. An exited worker counts as confirmed."""
+        waiting = list(requests)
         if not waiting:
             return True
         left_s = max(0.0, deadline - self._clock.monotonic())
@@ -324,7 +328,7 @@ class Supervisor:
             answer.exception()
         return not pending
 
-    # ---- what workers say ----------------------------------------------------------------------------
+    # ---- messages from workers ------------------------------------------------------------------
     def _handlers(
         self, slot: WorkerSlot, metric_receiver: MetricsMerger
     ) -> dict[int, Callable[[bytes], Response]]:
@@ -342,7 +346,7 @@ class Supervisor:
     def _engine(self) -> Engine:
         engine = self._node.engine
         if engine is None:
-            raise HoldfastError("the node does not know its cluster")
+            raise HoldfastError("the node is waiting for its cluster")
         return engine
 
     def _on_lock(self, payload: bytes) -> Response:
@@ -357,7 +361,7 @@ class Supervisor:
         return later()
 
     def _on_written(self, payload: bytes) -> bytes:
-        for set_index, key, epoch, is_object in letters.decode_written(payload):
+        for set_index, key, epoch, is_object in ipc.decode_written(payload):
             self.epochs.observe_commit(set_index, key, epoch, is_object=is_object)
         return b""
 
@@ -367,14 +371,14 @@ class Supervisor:
         return b""
 
     async def _on_bucket(self, notice: bytes) -> bytes:
-        """A worker has changed a bucket; it tells the peers by itself."""
+        """Passes a worker's bucket change to this node's processes. The worker notifies the peers."""
         engine = self._engine()
         engine.data_path.buckets.on_changed(None, notice)
         await self.notify_bucket_change(notice, self._clock.monotonic() + _NOTIFY_TIMEOUT_S)
         return b""
 
     def _on_report(self, slot: WorkerSlot, metric_receiver: MetricsMerger, payload: bytes) -> bytes:
-        report = letters.decode_report(payload)
+        report = ipc.decode_report(payload)
         slot.last_seen_at, slot.report = self._clock.monotonic(), report
         slot.is_early &= not report.serving
         metric_receiver.add(report.share)
@@ -391,29 +395,29 @@ class Supervisor:
     def _gauge(self) -> None:
         self._node.metrics.process.workers_serving(sum(slot.serving for slot in self._slots))
 
-    # ---- what the node says for all ------------------------------------------------------------------
+    # ---- totals over all workers ----------------------------------------------------------------
     @property
     def is_starting(self) -> bool:
-        """Whether clients may meet a worker that cannot serve yet, or none."""
+        """Whether no worker is ready, or a client could reach one that is not."""
         slots = self._slots
         return any(h.is_early for h in slots) or not any(h.serving for h in slots)
 
     def activity(self) -> tuple[int, int]:
-        """Client requests under way, and how many there were since the start."""
+        """Returns the numbers of client requests in flight and since startup."""
         report = [slot.report for slot in self._slots if slot.process is not None and slot.report]
         return sum(each.running for each in report), self._begun + sum(
             each.begun for each in report
         )
 
     def _own_revisions(self) -> tuple[int, int, int]:
-        """The node's own process: the revision of the cluster's format, view and placement."""
+        """Returns the main process's format, view and placement revisions."""
         engine, cluster = self._node.engine, self._node.bootstrap.cluster
         if engine is None or cluster is None:
             return NO_REVISION, NO_REVISION, NO_REVISION
         return cluster.revision, engine.cluster.view_number, engine.topology.revision
 
     def oldest_revisions(self) -> tuple[int, int, int]:
-        """The oldest of each that any worker goes by."""
+        """Returns the oldest format, view and placement revisions that any worker uses."""
         found = [(NO_REVISION, NO_REVISION, NO_REVISION)]
         for slot in self._slots:
             if slot.process is not None and slot.report is not None:
@@ -424,11 +428,11 @@ class Supervisor:
         return min(revisions), min(views), min(placements)
 
     def used_bytes(self) -> int:
-        """What the workers take beside the node's own process and its drives."""
+        """Returns the memory that the workers use in addition to the main and drive processes."""
         report = [slot.report for slot in self._slots if slot.process is not None and slot.report]
         return sum(shared_bytes(each.pid) for each in report)
 
 
 def _sender(beat: bytes) -> str:
-    """Of a heartbeat that was found to be one."""
+    """Returns the sender of an already verified heartbeat."""
     return str(pb.Beat.FromString(pb.Sealed.FromString(beat).body).node)

@@ -87,6 +87,7 @@ class ColdStorageOperations:
         record = await self.rewrite_record(
             bucket, key, version, lambda now: cold.with_restore(now, until_s), deadline=deadline
         )
+        # If this node fails, node.object_jobs.cold_storage finishes the restore.
         if cold.is_remote_only(record):
             self.cluster.spawn(self._restore_in_background(bucket, key, version))
         return not cold.is_remote_only(record)

@@ -45,6 +45,7 @@ class EventQueue:
         *,
         known: BucketInfo | None = None,
     ) -> None:
+        """Durably queues the notifications and replication that the bucket requests, or raises Unavailable."""
         is_old = is_removed_version(event, record)  # written long ago, so its generation is old
         if not is_old and REPLICATION in record.system:
             await self.queue.enqueue(bucket, key, record)
