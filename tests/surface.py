@@ -228,7 +228,7 @@ def read(text: str) -> Surface:
     return found
 
 
-def broken(then: Surface, now: Surface) -> list[str]:
+def breaking_changes(then: Surface, now: Surface) -> list[str]:
     """Returns the changes from `then` to `now` that would break a user."""
     found = []
     for title, names in then.items():
@@ -246,7 +246,7 @@ def broken(then: Surface, now: Surface) -> list[str]:
     return found
 
 
-def joined(then: Surface, now: Surface) -> Surface:
+def merged(then: Surface, now: Surface) -> Surface:
     """Returns `now` plus everything that only `then` has."""
     result = {title: dict(names) for title, names in then.items()}
     for title, names in now.items():
@@ -264,6 +264,6 @@ def _unmarked(parts: Parts) -> list[str]:
 if __name__ == "__main__":
     today = surface()
     if sys.argv[1:] == ["--write"]:
-        FILE.write_text(write(joined(read(FILE.read_text()), today)))
+        FILE.write_text(write(merged(read(FILE.read_text()), today)))
     else:
         print(write(today), end="")

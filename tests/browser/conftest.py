@@ -20,7 +20,7 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
-from tests.cluster.dev_world import DevWorld
+from tests.cluster.dev_cluster import DevCluster
 from tests.servers.process import aws_client
 
 PATIENCE_MS = 30_000  # two cores run the cluster, the browser and other tests
@@ -38,13 +38,13 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 @pytest.fixture(scope="package")
-def world() -> Iterator[DevWorld]:
+def world() -> Iterator[DevCluster]:
     """Four nodes with a drive each; people ask the first one."""
     # Settings forms need a webhook and a replication target to name. Their port is held, and accepts nothing.
     closed = socket.socket()
     closed.bind(("127.0.0.1", 0))
     address = f"127.0.0.1:{closed.getsockname()[1]}"
-    found = DevWorld(
+    found = DevCluster(
         nodes=4,
         drives=1,
         HOLDFAST_WEBSITE_DOMAIN="sites.test",
@@ -82,7 +82,7 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture
-def visit(world: DevWorld, browser: Browser) -> Iterator[Visit]:
+def visit(world: DevCluster, browser: Browser) -> Iterator[Visit]:
     """visit("/buckets", user=(access key, secret), width=360, dark=True, node=2): a page of its own session."""
     pages: list[Page] = []
     problems: list[str] = []
@@ -124,13 +124,13 @@ def console(visit: Visit) -> Page:
 
 
 @pytest.fixture
-def s3(world: DevWorld) -> Any:
+def s3(world: DevCluster) -> Any:
     """boto3, to prepare what a test needs, and to see what came of it."""
     return world.client()
 
 
 @pytest.fixture
-def iam(world: DevWorld) -> Any:
+def iam(world: DevCluster) -> Any:
     return aws_client("iam", world.s3_url(1), (world.credentials.user, world.credentials.password))
 
 
@@ -151,7 +151,7 @@ def new_user(iam: Any, name: str, *statements: dict[str, Any]) -> tuple[str, str
 
 
 @contextmanager
-def dark(world: DevWorld, node: int) -> Iterator[None]:
+def dark(world: DevCluster, node: int) -> Iterator[None]:
     """A node without power, until this ends."""
     world.kill(node)
     try:

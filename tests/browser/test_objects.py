@@ -14,7 +14,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from tests.browser.conftest import Visit, check_access, dark
-from tests.cluster.dev_world import DevWorld
+from tests.cluster.dev_cluster import DevCluster
 
 MIB = 1 << 20
 ODD = [
@@ -98,7 +98,7 @@ def test_files_and_folders_are_uploaded_straight_to_s3(
 
 
 def test_uploads_pass_through_the_console_where_s3_is_out_of_reach(
-    console: Page, bucket: str, s3: Any, world: DevWorld
+    console: Page, bucket: str, s3: Any, world: DevCluster
 ) -> None:
     console.route(f"{world.s3_url(1)}/**", lambda route: route.abort())
     console.goto(f"/buckets/{bucket}")
@@ -110,7 +110,7 @@ def test_uploads_pass_through_the_console_where_s3_is_out_of_reach(
 
 
 def test_an_upload_that_failed_is_sent_again_and_one_under_way_is_cancelled(
-    console: Page, bucket: str, s3: Any, world: DevWorld
+    console: Page, bucket: str, s3: Any, world: DevCluster
 ) -> None:
     waiting: list[Any] = []
 
@@ -273,7 +273,7 @@ def test_a_folder_of_many_keys_is_quick_to_go_through(console: Page, bucket: str
 
 
 def test_a_dark_node_costs_the_page_nothing(
-    console: Page, bucket: str, s3: Any, world: DevWorld
+    console: Page, bucket: str, s3: Any, world: DevCluster
 ) -> None:
     s3.put_object(Bucket=bucket, Key="a.txt", Body=b"a")
     with dark(world, 4):

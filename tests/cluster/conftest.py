@@ -13,8 +13,8 @@ from chaos.cluster import BUCKET, START_S, Cluster, keep_logs
 from chaos.observer import wait_for
 from chaos.world import ClusterEnvironment, choose_environment, root_s3
 
+from .faulty_s3 import FaultyS3Server
 from .report import REPORT
-from .standin import Store
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
@@ -27,8 +27,8 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 
 @pytest.fixture
-def store() -> Iterator[Store]:
-    with Store() as server:
+def store() -> Iterator[FaultyS3Server]:
+    with FaultyS3Server() as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True)
         thread.start()
         yield server

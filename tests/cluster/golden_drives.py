@@ -15,9 +15,9 @@ import tarfile
 from pathlib import Path
 from typing import Any
 
-from .dev_world import ROOT, DevWorld
-from .holdings import SSE_C, Key, connect, of_account, of_identities
-from .neighbours import MIB, content
+from .dev_cluster import ROOT, DevCluster
+from .mixed_requests import MIB, content
+from .snapshots import SSE_C, Key, account_snapshot, connect, identity_snapshot
 
 NAME = "two-pools"
 FOREVER = "2090-01-01T00:00:00Z"
@@ -31,7 +31,7 @@ SETTINGS = {
 
 
 def make(folder: Path, program: Path = ROOT) -> None:
-    world = DevWorld(nodes=1, drives=2, pools=2, **SETTINGS)
+    world = DevCluster(nodes=1, drives=2, pools=2, **SETTINGS)
     world.programs = dict.fromkeys(world.numbers, program)
     try:
         world.up()
@@ -61,18 +61,18 @@ def make(folder: Path, program: Path = ROOT) -> None:
         world.down()
 
 
-def seen(world: DevWorld, keys: dict[str, Key]) -> dict[str, Any]:
+def seen(world: DevCluster, keys: dict[str, Key]) -> dict[str, Any]:
     """Returns everything that the root and the second account can read from node 1."""
     url = world.s3_url(1)
-    found = of_identities(url, keys["root"])
+    found = identity_snapshot(url, keys["root"])
     for who in ("root", "research"):
-        found |= of_account(url, who, keys[who], without="reports")  # keeps growing
+        found |= account_snapshot(url, who, keys[who], without="reports")  # keeps growing
     for bucket in json.loads(world.command("bucket", "list", "--json"))["buckets"]:
         found[f"quota {bucket['name']}"] = [bucket["quota_bytes"], bucket["quota_objects"]]
     return found
 
 
-def _grow(world: DevWorld) -> None:
+def _grow(world: DevCluster) -> None:
     world.listed_pools = 2
     world.start(2)
     world.stop(1)
@@ -82,7 +82,7 @@ def _grow(world: DevWorld) -> None:
     world.wait_ready(1, 2)
 
 
-def _added(world: DevWorld) -> bool:
+def _added(world: DevCluster) -> bool:
     try:
         world.command("pool", "add", "--weaker")  # a pool of one node tolerates no failure
     except AssertionError:  # the new node is not online yet
@@ -90,7 +90,7 @@ def _added(world: DevWorld) -> bool:
     return True
 
 
-def _identities(world: DevWorld, root: Key) -> dict[str, Key]:
+def _identities(world: DevCluster, root: Key) -> dict[str, Key]:
     iam = connect(world.s3_url(1), root, "iam")
 
     def allow(*actions: str, on: str) -> str:
@@ -160,7 +160,7 @@ def _locked(s3: Any) -> tuple[str, str]:
     return "worm", s3.put_object(Bucket="locked", Key="worm", Body=b"worm", **locked)["VersionId"]
 
 
-def _settings(world: DevWorld, s3: Any) -> None:
+def _settings(world: DevCluster, s3: Any) -> None:
     """Creates a bucket with every kind of configuration."""
     at = {"Bucket": "settled"}
     s3.create_bucket(Bucket="reports")

@@ -10,13 +10,13 @@ import urllib.parse
 from pathlib import Path
 from typing import Any
 
-from .dev_world import ROOT, DevWorld
+from .dev_cluster import ROOT, DevCluster
 
 
 class Ledger:
     """chaos.ledger against some nodes, in a process of its own; a request that fails at one goes to the next."""
 
-    def __init__(self, world: DevWorld, journal: Path, *nodes: int) -> None:
+    def __init__(self, world: DevCluster, journal: Path, *nodes: int) -> None:
         self.credentials = world.credentials
         urls = [urllib.parse.urlsplit(world.s3_url(node)).netloc for node in nodes]
         self.common = ["--endpoints", ",".join(urls), "--journal", str(journal), "--conns", "4"]

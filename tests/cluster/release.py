@@ -11,14 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from .dev_world import ROOT
+from .dev_cluster import ROOT
 
 RELEASED = "76d3550"
 LEVELS = {RELEASED: "2", "ebd8a24": "3"}  # the feature level of each released commit
 
 
 def unpack(folder: Path, commit: str = RELEASED) -> Path:
-    """Extracts a released commit into `folder` and returns the folder, for DevWorld.programs."""
+    """Extracts a released commit into `folder` and returns the folder, for DevCluster.programs."""
     # A checkout of another user's is read as well: continuous integration has those.
     command = ("git", "-c", "safe.directory=*", "archive", "--format=tar", commit)
     try:

@@ -12,16 +12,16 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from .dev_world import DevWorld
+from .dev_cluster import DevCluster
 
 pytestmark = pytest.mark.timeout(240)
 KIB, MIB = 1024, 1024 * 1024
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[DevWorld]:
+def world() -> Iterator[DevCluster]:
     """One node with four drives (2+2), which starts quickly and is enough for every drive state."""
-    world = DevWorld(nodes=1, drives=4)
+    world = DevCluster(nodes=1, drives=4)
     try:
         world.up()
         client = world.client()
@@ -33,7 +33,7 @@ def world() -> Iterator[DevWorld]:
         world.down()
 
 
-def whole(world: DevWorld) -> None:
+def whole(world: DevCluster) -> None:
     client = world.client()
     for size in (0, 3 * KIB, 2 * MIB):
         assert client.get_object(Bucket="bucket", Key=f"k{size}")["Body"].read() == bytes(size)
@@ -42,18 +42,18 @@ def whole(world: DevWorld) -> None:
 _read = 0
 
 
-def start(world: DevWorld) -> None:
+def start(world: DevCluster) -> None:
     global _read
     _read = len(world.log(1))
     world.start(1)
 
 
-def said(world: DevWorld, *words: str) -> bool:
+def said(world: DevCluster, *words: str) -> bool:
     lines = world.log(1)[_read:].splitlines()
     return any(all(word in line for word in words) for line in lines)
 
 
-def refuses_to_serve(world: DevWorld, *words: str) -> None:
+def refuses_to_serve(world: DevCluster, *words: str) -> None:
     """Checks that the node logs these words, and then exits or stays unready."""
     start(world)
     world.until(lambda: said(world, *words), f"a line with {words}")
@@ -65,7 +65,7 @@ def refuses_to_serve(world: DevWorld, *words: str) -> None:
     assert "Traceback" not in world.log(1)
 
 
-def leaves_out(world: DevWorld, wrong: Path) -> None:
+def leaves_out(world: DevCluster, wrong: Path) -> None:
     """Checks that the node serves without this drive, logs its name and writes nothing to it."""
 
     def data() -> dict[Path, bytes]:
@@ -82,7 +82,7 @@ def leaves_out(world: DevWorld, wrong: Path) -> None:
     assert data() == before
 
 
-def test_swapped_drives_are_refused_and_named(world: DevWorld) -> None:
+def test_swapped_drives_are_refused_and_named(world: DevCluster) -> None:
     world.stop(1)
     one, two, aside = world.drive(1, 1), world.drive(1, 2), world.drive(1, 1).with_name("aside")
     for source, target in ((one, aside), (two, one), (aside, two)):
@@ -95,8 +95,8 @@ def test_swapped_drives_are_refused_and_named(world: DevWorld) -> None:
     whole(world)
 
 
-def test_a_drive_of_another_cluster_is_left_out_and_named(world: DevWorld) -> None:
-    other = DevWorld(nodes=1, drives=4)
+def test_a_drive_of_another_cluster_is_left_out_and_named(world: DevCluster) -> None:
+    other = DevCluster(nodes=1, drives=4)
     try:
         other.up()
         other.stop(1)
@@ -114,7 +114,7 @@ def test_a_drive_of_another_cluster_is_left_out_and_named(world: DevWorld) -> No
     whole(world)
 
 
-def test_a_directory_with_somebody_elses_files_is_not_written_to(world: DevWorld) -> None:
+def test_a_directory_with_somebody_elses_files_is_not_written_to(world: DevCluster) -> None:
     world.stop(1)
     mine, aside = world.drive(1, 4), world.drive(1, 4).with_name("aside")
     mine.rename(aside)
@@ -134,7 +134,7 @@ def test_a_directory_with_somebody_elses_files_is_not_written_to(world: DevWorld
     whole(world)
 
 
-def test_an_unmounted_drive_is_not_filled_by_mistake(world: DevWorld) -> None:
+def test_an_unmounted_drive_is_not_filled_by_mistake(world: DevCluster) -> None:
     world.stop(1)
     mine, aside = world.drive(1, 2), world.drive(1, 2).with_name("aside")
     mine.rename(aside)
@@ -152,7 +152,7 @@ def test_an_unmounted_drive_is_not_filled_by_mistake(world: DevWorld) -> None:
     whole(world)
 
 
-def test_a_corrupt_catalog_is_reported_and_the_rest_serves(world: DevWorld) -> None:
+def test_a_corrupt_catalog_is_reported_and_the_rest_serves(world: DevCluster) -> None:
     world.stop(1)
     current = world.drive(1, 2) / "catalog" / "CURRENT"
     kept = current.read_bytes()
@@ -176,7 +176,7 @@ def test_a_corrupt_catalog_is_reported_and_the_rest_serves(world: DevWorld) -> N
     assert "Traceback" not in world.log(1)
 
 
-def rebuild(world: DevWorld, disk: int) -> None:
+def rebuild(world: DevCluster, disk: int) -> None:
     """Rebuilds a damaged drive with the operator's command, and waits until all objects are healthy."""
     node = world.members[0].environment["HOLDFAST_NODE"]
     done = holdfast(world, "drive", "rebuild", f"{node}:{world.drive(1, disk)}")
@@ -190,7 +190,7 @@ def rebuild(world: DevWorld, disk: int) -> None:
 
 
 def test_a_truncated_catalog_is_named_and_the_drive_is_rebuilt_by_a_command(
-    world: DevWorld,
+    world: DevCluster,
 ) -> None:
     world.stop(1)
     (manifest,) = (world.drive(1, 2) / "catalog").glob("MANIFEST-*")
@@ -202,7 +202,7 @@ def test_a_truncated_catalog_is_named_and_the_drive_is_rebuilt_by_a_command(
     rebuild(world, 2)
 
 
-def test_a_catalog_that_is_gone_is_never_taken_for_an_empty_one(world: DevWorld) -> None:
+def test_a_catalog_that_is_gone_is_never_taken_for_an_empty_one(world: DevCluster) -> None:
     world.stop(1)
     shutil.rmtree(world.drive(1, 3) / "catalog")
     start(world)
@@ -213,7 +213,7 @@ def test_a_catalog_that_is_gone_is_never_taken_for_an_empty_one(world: DevWorld)
     rebuild(world, 3)
 
 
-def test_a_half_written_format_is_named_and_left_alone(world: DevWorld) -> None:
+def test_a_half_written_format_is_named_and_left_alone(world: DevCluster) -> None:
     world.stop(1)
     file = world.drive(1, 4) / "format.json"
     kept = file.read_bytes()
@@ -232,7 +232,7 @@ def test_a_half_written_format_is_named_and_left_alone(world: DevWorld) -> None:
     whole(world)
 
 
-def test_a_drive_of_a_newer_format_is_refused_and_never_touched(world: DevWorld) -> None:
+def test_a_drive_of_a_newer_format_is_refused_and_never_touched(world: DevCluster) -> None:
     world.stop(1)
     path = world.drive(1, 4)
     kept = (path / "format.json").read_bytes()
@@ -255,7 +255,7 @@ def test_a_drive_of_a_newer_format_is_refused_and_never_touched(world: DevWorld)
     whole(world)
 
 
-def test_volumes_that_do_not_match_the_drives_are_refused(world: DevWorld) -> None:
+def test_volumes_that_do_not_match_the_drives_are_refused(world: DevCluster) -> None:
     world.stop(1)
     volumes = world.members[0].environment["HOLDFAST_VOLUMES"].split()
     world.settings = {"HOLDFAST_VOLUMES": " ".join([volumes[1], volumes[0], *volumes[2:]])}
@@ -268,12 +268,12 @@ def test_volumes_that_do_not_match_the_drives_are_refused(world: DevWorld) -> No
     whole(world)
 
 
-def status(world: DevWorld) -> str:
+def status(world: DevCluster) -> str:
     found = holdfast(world, "status")
     return found.stdout + found.stderr
 
 
-def holdfast(world: DevWorld, *arguments: str) -> subprocess.CompletedProcess[str]:
+def holdfast(world: DevCluster, *arguments: str) -> subprocess.CompletedProcess[str]:
     member = world.members[0]
     return subprocess.run(
         [*_command(), *arguments],
@@ -291,13 +291,13 @@ def _command() -> tuple[str, ...]:
 
 
 @pytest.fixture
-def small_drives(tmp_path: Path) -> Iterator[DevWorld]:
+def small_drives(tmp_path: Path) -> Iterator[DevCluster]:
     """One node whose drives 1 and 2 are file systems of 96 MiB."""
     global _read
     _read = 0
     if os.geteuid() != 0:
         pytest.skip("a full drive needs a mount, and that needs root")
-    world = DevWorld(nodes=1, drives=4)
+    world = DevCluster(nodes=1, drives=4)
     mounted: list[Path] = []
     try:
         for drive in (1, 2):
@@ -319,7 +319,7 @@ def small_drives(tmp_path: Path) -> Iterator[DevWorld]:
         world.down()
 
 
-def test_full_drives_refuse_writes_and_go_on_reading(small_drives: DevWorld) -> None:
+def test_full_drives_refuse_writes_and_go_on_reading(small_drives: DevCluster) -> None:
     world = small_drives
     client = world.client()
     client.create_bucket(Bucket="bucket")

@@ -14,7 +14,7 @@ import pytest
 from chaos.trial import HEADER
 from chaos.world import ROOT
 
-from .dev_world import free_base_port
+from .dev_cluster import free_base_port
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -20,7 +20,7 @@ import pytest
 
 from node.cli.dev import NODE_COMMAND
 
-from .dev_world import DevWorld
+from .dev_cluster import DevCluster
 
 pytestmark = pytest.mark.timeout(400)
 LARGE = bytes(range(256)) * 8192
@@ -92,8 +92,8 @@ CASES = [
 
 
 @pytest.fixture
-def world() -> Iterator[DevWorld]:
-    world = DevWorld()
+def world() -> Iterator[DevCluster]:
+    world = DevCluster()
     try:
         world.up()
         yield world
@@ -101,7 +101,7 @@ def world() -> Iterator[DevWorld]:
         world.down()
 
 
-def cut_power(world: DevWorld, node: int) -> None:
+def cut_power(world: DevCluster, node: int) -> None:
     """Kills the node and its drive processes together, so that none of them can shut down cleanly."""
     world.signal(node, signal.SIGSTOP)
     paths = {str(world.drive(node, drive)).encode() for drive in range(1, 5)}
@@ -112,7 +112,7 @@ def cut_power(world: DevWorld, node: int) -> None:
     world.kill(node)
 
 
-def holdfast(world: DevWorld, *words: str) -> subprocess.CompletedProcess[str]:
+def holdfast(world: DevCluster, *words: str) -> subprocess.CompletedProcess[str]:
     member = world.members[0]
     asked = (*NODE_COMMAND[:-1], *words, "--endpoint", member.s3)
     environment = member.environment
@@ -129,7 +129,7 @@ def listed(client: Any) -> list[str]:
 
 @pytest.mark.parametrize(("damage", "drives"), CASES)
 def test_clients_get_what_is_right_and_the_cluster_gets_whole(
-    world: DevWorld, damage: Damage, drives: int
+    world: DevCluster, damage: Damage, drives: int
 ) -> None:
     client = world.client(1)
     client.create_bucket(Bucket="bucket")

@@ -17,9 +17,9 @@ import pytest
 
 from node.cli.dev import Credentials
 
-from .dev_world import ROOT, DevWorld
+from .dev_cluster import ROOT, DevCluster
 from .golden_drives import SETTINGS, seen
-from .holdings import ask, connect, differences
+from .snapshots import connect, differences, outcome
 
 RELEASES = ROOT / "tests" / "golden" / "releases"
 CLUSTERS = sorted(RELEASES.glob("*/*.json"))
@@ -33,9 +33,9 @@ def facts(request: pytest.FixtureRequest) -> dict[str, Any]:
 
 
 @pytest.fixture(scope="module")
-def world(facts: dict[str, Any], tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevWorld]:
+def world(facts: dict[str, Any], tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
     user, password = facts["keys"]["root"]
-    world = DevWorld(
+    world = DevCluster(
         nodes=facts["nodes"],
         pools=facts["pools"],
         drives=facts["drives"],
@@ -55,7 +55,7 @@ def world(facts: dict[str, Any], tmp_path_factory: pytest.TempPathFactory) -> It
         world.down()
 
 
-def unpack(path: Path, folder: Path, world: DevWorld) -> None:
+def unpack(path: Path, folder: Path, world: DevCluster) -> None:
     """Replaces the new cluster's drives with the archived ones, and updates the ports in their node names."""
     with tarfile.open(path.with_name("drives.tar.gz")) as archive:
         archive.extractall(folder, filter="data")
@@ -73,32 +73,32 @@ def unpack(path: Path, folder: Path, world: DevWorld) -> None:
         file.write_text(text)
 
 
-def test_everything_is_there_as_it_was(world: DevWorld, facts: dict[str, Any]) -> None:
+def test_everything_is_there_as_it_was(world: DevCluster, facts: dict[str, Any]) -> None:
     assert len(facts["seen"]) > 80
     assert differences(facts["seen"], seen(world, facts["keys"])) == []
 
 
-def test_it_is_used_as_before(world: DevWorld, facts: dict[str, Any]) -> None:
+def test_it_is_used_as_before(world: DevCluster, facts: dict[str, Any]) -> None:
     s3 = {who: connect(world.s3_url(len(world.members)), key) for who, key in facts["keys"].items()}
-    assert ask(s3["reader"].get_object, Bucket="plain", Key="small")["ContentLength"] == 100
-    assert ask(s3["reader"].put_object, Bucket="plain", Key="no", Body=b"") == "AccessDenied"
-    assert "ETag" in ask(s3["writer"].put_object, Bucket="plain", Key="new", Body=b"new")
+    assert outcome(s3["reader"].get_object, Bucket="plain", Key="small")["ContentLength"] == 100
+    assert outcome(s3["reader"].put_object, Bucket="plain", Key="no", Body=b"") == "AccessDenied"
+    assert "ETag" in outcome(s3["writer"].put_object, Bucket="plain", Key="new", Body=b"new")
 
     key, version = facts["locked"]
     locked = {"Bucket": "locked", "Key": key, "VersionId": version}
-    assert ask(s3["root"].delete_object, **locked) == "AccessDenied"
-    assert isinstance(ask(s3["root"].get_object, **locked), dict)
+    assert outcome(s3["root"].delete_object, **locked) == "AccessDenied"
+    assert isinstance(outcome(s3["root"].get_object, **locked), dict)
 
     upload = facts["upload"]
     at = {"Bucket": "plain", "Key": upload["key"]}
-    done = ask(
+    done = outcome(
         s3["root"].complete_multipart_upload,
         **at,
         UploadId=upload["id"],
         MultipartUpload={"Parts": upload["parts"]},
     )
     assert "ETag" in done
-    assert ask(s3["root"].get_object, **at)["Body"] == upload["sha256"]
+    assert outcome(s3["root"].get_object, **at)["Body"] == upload["sha256"]
 
     doc = {"Bucket": "versions", "Key": "doc"}
     before = s3["root"].get_object(**doc)
@@ -108,5 +108,5 @@ def test_it_is_used_as_before(world: DevWorld, facts: dict[str, Any]) -> None:
     assert older["Body"].read() == before["Body"].read()
 
 
-def test_every_object_has_all_its_shards(world: DevWorld) -> None:
+def test_every_object_has_all_its_shards(world: DevCluster) -> None:
     world.until(lambda: "whole" in world.command("heal", "--census"), "every object to be whole")

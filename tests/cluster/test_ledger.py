@@ -15,7 +15,7 @@ from chaos.ledger import KeyState, Operation, summary, value
 from chaos.observer import wait_for
 from chaos.wire import Credentials, sign
 
-from .standin import Store
+from .faulty_s3 import FaultyS3Server
 
 ROOT = Path(__file__).parents[2]
 KEYS = Credentials(access_key="tester", secret_key="a secret of tests")
@@ -32,7 +32,7 @@ def client(module: str, *argv: str) -> subprocess.Popen[str]:
     )
 
 
-def run_ledger(store: Store, verb: str, journal: Path, *argv: str) -> dict[str, Any]:
+def run_ledger(store: FaultyS3Server, verb: str, journal: Path, *argv: str) -> dict[str, Any]:
     common = ["--endpoints", store.endpoint, "--journal", str(journal), "--conns", "3"]
     with client("ledger", verb, *common, "--large", "100000", "--slots", "4", *argv) as process:
         assert process.stdout is not None
@@ -40,7 +40,7 @@ def run_ledger(store: Store, verb: str, journal: Path, *argv: str) -> dict[str, 
     return json.loads(out)
 
 
-def test_an_honest_store_passes(store: Store, tmp_path: Path) -> None:
+def test_an_honest_store_passes(store: FaultyS3Server, tmp_path: Path) -> None:
     journal = tmp_path / "journal"
     figures = run_ledger(store, "write", journal, "--seconds", "1", "--rate", "150")
     assert figures["failed"] == 0 and figures["wrong"] == []
@@ -51,7 +51,7 @@ def test_an_honest_store_passes(store: Store, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("mode", ["forgets", "damages"])
-def test_a_store_that_lies_is_caught(store: Store, tmp_path: Path, mode: str) -> None:
+def test_a_store_that_lies_is_caught(store: FaultyS3Server, tmp_path: Path, mode: str) -> None:
     store.mode = mode
     journal = tmp_path / "journal"
     figures = run_ledger(store, "write", journal, "--seconds", "1", "--rate", "200")
@@ -62,7 +62,7 @@ def test_a_store_that_lies_is_caught(store: Store, tmp_path: Path, mode: str) ->
 
 @pytest.mark.parametrize("mode", ["refuses", "refuses but does"])
 def test_a_refused_write_may_or_may_not_have_happened(
-    store: Store, tmp_path: Path, mode: str
+    store: FaultyS3Server, tmp_path: Path, mode: str
 ) -> None:
     store.mode = mode
     journal = tmp_path / "journal"
@@ -72,7 +72,9 @@ def test_a_refused_write_may_or_may_not_have_happened(
     assert run_ledger(store, "verify", journal)["wrong"] == []
 
 
-def test_an_acknowledged_write_that_is_lost_later_is_found(store: Store, tmp_path: Path) -> None:
+def test_an_acknowledged_write_that_is_lost_later_is_found(
+    store: FaultyS3Server, tmp_path: Path
+) -> None:
     journal = tmp_path / "journal"
     run_ledger(store, "write", journal, "--seconds", "0.5", "--rate", "200")
     path = sorted(store.objects)[0]
@@ -107,7 +109,7 @@ def test_the_longest_gap_counts_the_ends_of_the_run() -> None:
 
 
 def test_a_stall_shows_as_a_gap_and_the_ledger_stops_when_told(
-    store: Store, tmp_path: Path
+    store: FaultyS3Server, tmp_path: Path
 ) -> None:
     common = ["--endpoints", store.endpoint, "--journal", str(tmp_path / "j"), "--conns", "2"]
     process = client("ledger", "write", *common, "--reads", "0", "--rate", "100", "--seconds", "60")
@@ -126,7 +128,9 @@ def test_a_stall_shows_as_a_gap_and_the_ledger_stops_when_told(
 
 
 @pytest.mark.parametrize("how", [["--conns", "2"], ["--streamed"]])
-def test_an_upload_marks_its_progress_and_is_verified(store: Store, how: list[str]) -> None:
+def test_an_upload_marks_its_progress_and_is_verified(
+    store: FaultyS3Server, how: list[str]
+) -> None:
     common = ["--endpoint", store.endpoint, "--size-mb", "9", "--part-mb", "2"]
     process = client("upload", "put", *common, *how)
     lines = process.communicate(timeout=60)[0].splitlines()

@@ -18,13 +18,13 @@ from bench.cases import CASES
 from bench.run import median_figures
 from bench.s3load import parser
 
-from .standin import Store
+from .faulty_s3 import FaultyS3Server
 
 ROOT = Path(__file__).parents[2]
 KEYS = ["--access-key", "a", "--secret-key", "s"]
 
 
-def s3load(store: Store, *argv: str) -> dict[str, Any]:
+def s3load(store: FaultyS3Server, *argv: str) -> dict[str, Any]:
     endpoint = ["--endpoint", f"http://{store.endpoint}", *KEYS]
     done = subprocess.run(
         [sys.executable, "-m", "bench.s3load", *endpoint, *argv],
@@ -38,7 +38,7 @@ def s3load(store: Store, *argv: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("size", ["0", "4K", "1M", "3M"])
-def test_puts_and_gets_are_counted_and_compared(store: Store, size: str) -> None:
+def test_puts_and_gets_are_counted_and_compared(store: FaultyS3Server, size: str) -> None:
     put = s3load(store, "--op", "put", "--size", size, "--count", "12", "--conns", "3")
     assert put["ops"] == 12 and put["errors"] == 0
     assert len(store.objects) == 12
@@ -48,7 +48,7 @@ def test_puts_and_gets_are_counted_and_compared(store: Store, size: str) -> None
     assert get["p50_ms"] <= get["p99_ms"] <= get["max_ms"]
 
 
-def test_damage_and_refusal_are_errors(store: Store) -> None:
+def test_damage_and_refusal_are_errors(store: FaultyS3Server) -> None:
     store.mode = "damages"
     get = ["--op", "get", "--prepare", "--verify", "--size", "300K", "--count", "20"]
     assert s3load(store, *get)["error_kinds"] == {"bytes differ": 4}
@@ -58,7 +58,7 @@ def test_damage_and_refusal_are_errors(store: Store) -> None:
     assert "SlowDown" in put["error_sample"]
 
 
-def test_head_list_delete_and_mixed(store: Store) -> None:
+def test_head_list_delete_and_mixed(store: FaultyS3Server) -> None:
     fill = s3load(store, "--op", "put", "--count", "250", "--conns", "4", "--create-bucket")
     assert fill["ops"] == 250
     assert s3load(store, "--op", "head", "--count", "50")["ops"] == 50
@@ -70,7 +70,7 @@ def test_head_list_delete_and_mixed(store: Store) -> None:
     assert gone["ops"] == 250
 
 
-def test_signed_payloads_carry_the_bodys_hash(store: Store) -> None:
+def test_signed_payloads_carry_the_bodys_hash(store: FaultyS3Server) -> None:
     seen: list[str] = []
     original = store.RequestHandlerClass.do_PUT
 

@@ -9,14 +9,14 @@ from collections.abc import Iterator
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from .dev_world import DevWorld
+from .dev_cluster import DevCluster
 
 pytestmark = pytest.mark.timeout(600)
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[DevWorld]:
-    world = DevWorld(drives=1)
+def world() -> Iterator[DevCluster]:
+    world = DevCluster(drives=1)
     try:
         world.up()
         yield world
@@ -27,7 +27,7 @@ def world() -> Iterator[DevWorld]:
 class Writer(threading.Thread):
     """Writes continuously, and retries a failed request on another node."""
 
-    def __init__(self, world: DevWorld) -> None:
+    def __init__(self, world: DevCluster) -> None:
         super().__init__()
         self.clients = [world.client(node) for node in world.numbers]
         self.clients[0].create_bucket(Bucket="bucket")
@@ -52,7 +52,7 @@ class Writer(threading.Thread):
         return True
 
 
-def open_files(world: DevWorld, node: int) -> set[str]:
+def open_files(world: DevCluster, node: int) -> set[str]:
     """Returns the sockets and pipes of a node's process. Their names are never reused."""
     folder = f"/proc/{world.processes[node].pid}/fd"
     found = set()
@@ -64,7 +64,7 @@ def open_files(world: DevWorld, node: int) -> set[str]:
     return {each for each in found if each.startswith(("socket:", "pipe:"))}
 
 
-def test_all_nodes_are_restarted_in_their_processes_while_clients_write(world: DevWorld) -> None:
+def test_all_nodes_are_restarted_in_their_processes_while_clients_write(world: DevCluster) -> None:
     writer = Writer(world)
     before = {node: open_files(world, node) for node in world.numbers}
     writer.start()
@@ -83,7 +83,7 @@ def test_all_nodes_are_restarted_in_their_processes_while_clients_write(world: D
         assert writer.clients[2].get_object(Bucket="bucket", Key=key)["Body"].read() == key.encode()
 
 
-def test_a_stopped_node_ends_well_and_the_next_is_refused(world: DevWorld) -> None:
+def test_a_stopped_node_ends_well_and_the_next_is_refused(world: DevCluster) -> None:
     name = world.members[2].environment["HOLDFAST_NODE"]
     world.wait_ready(3, what="cluster?maintenance=true")  # the previous test restarted every node
     assert "has stopped" in world.command("node", "stop", name)

@@ -27,7 +27,7 @@ from botocore.exceptions import ClientError
 
 from node.cli import main
 
-from .dev_world import CREDENTIALS, DevWorld
+from .dev_cluster import CREDENTIALS, DevCluster
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -38,9 +38,9 @@ HOOK_PASSWORD, HOOK_PATH, REMOTE_SECRET = "hook/pass+word", "T0KEN-of-a-hook", "
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[DevWorld]:
+def world() -> Iterator[DevCluster]:
     nobody = f"127.0.0.1:{NOBODY.getsockname()[1]}"
-    world = DevWorld(
+    world = DevCluster(
         nodes=2,
         drives=2,
         HOLDFAST_WEBHOOKS=f"hook=http://me:{quote(HOOK_PASSWORD, safe='')}@{nobody}/{HOOK_PATH}",
@@ -55,7 +55,7 @@ def world() -> Iterator[DevWorld]:
         shutil.rmtree(AUDIT.parent)
 
 
-def holdfast(world: DevWorld, *words: str, cwd: Path | None = None) -> SimpleNamespace:
+def holdfast(world: DevCluster, *words: str, cwd: Path | None = None) -> SimpleNamespace:
     environ = {
         **{k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")},
         "HOLDFAST_ENDPOINT": world.s3_url(1),
@@ -77,7 +77,7 @@ def holdfast(world: DevWorld, *words: str, cwd: Path | None = None) -> SimpleNam
     return SimpleNamespace(returncode=code, stdout=out.getvalue(), stderr=err.getvalue())
 
 
-def test_a_report_has_every_node_and_no_secret(world: DevWorld, tmp_path: Path) -> None:
+def test_a_report_has_every_node_and_no_secret(world: DevCluster, tmp_path: Path) -> None:
     assert holdfast(world, "user", "add", "reporter").returncode == 0
     key = json.loads(holdfast(world, "key", "create", "reporter", "--json").stdout)
     client = world.client(1)
@@ -160,7 +160,7 @@ SECRET = "a-secret-of-zoe-with-40-characters-in-it"
 
 
 def test_a_file_makes_users_and_buckets_once_and_comes_out_again(
-    world: DevWorld, tmp_path: Path
+    world: DevCluster, tmp_path: Path
 ) -> None:
     (tmp_path / "zoe.secret").write_bytes(SECRET.encode("utf-16"))
     file = tmp_path / "cluster.toml"
@@ -209,7 +209,7 @@ def test_a_file_makes_users_and_buckets_once_and_comes_out_again(
 
 
 def test_what_is_wrong_with_a_file_is_said_before_anything_changes(
-    world: DevWorld, tmp_path: Path
+    world: DevCluster, tmp_path: Path
 ) -> None:
     for text, said in (
         ("[users.nobody.keys]", "users.nobody"),
@@ -225,7 +225,7 @@ def test_what_is_wrong_with_a_file_is_said_before_anything_changes(
     assert "nobody" not in holdfast(world, "user", "list").stdout
 
 
-def test_the_audit_log_says_who_did_what_by_every_door(world: DevWorld) -> None:
+def test_the_audit_log_says_who_did_what_by_every_door(world: DevCluster) -> None:
     client = world.client(1)
     client.create_bucket(Bucket="audited")
     client.put_object(Bucket="audited", Key="a key/ü", Body=b"12345")
@@ -277,7 +277,7 @@ def test_the_audit_log_says_who_did_what_by_every_door(world: DevWorld) -> None:
         assert hidden not in text
 
 
-def test_a_report_names_the_node_that_is_gone(world: DevWorld, tmp_path: Path) -> None:
+def test_a_report_names_the_node_that_is_gone(world: DevCluster, tmp_path: Path) -> None:
     """Must run last, because it does not restart the node."""
     world.kill(2)
     done = holdfast(world, "support", "report.tar.gz", cwd=tmp_path)

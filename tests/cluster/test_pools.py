@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from .dev_world import DevWorld
+from .dev_cluster import DevCluster
 from .ledger import Ledger
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
@@ -21,8 +21,8 @@ OLD = {"HOLDFAST_FEATURE_LEVEL": "1"}
 
 
 @pytest.fixture
-def world() -> Iterator[DevWorld]:
-    world = DevWorld(nodes=3, drives=2, pools=2, **OLD)
+def world() -> Iterator[DevCluster]:
+    world = DevCluster(nodes=3, drives=2, pools=2, **OLD)
     try:
         world.up()
         yield world
@@ -30,18 +30,18 @@ def world() -> Iterator[DevWorld]:
         world.down()
 
 
-def roll(world: DevWorld, nodes: range) -> None:
+def roll(world: DevCluster, nodes: range) -> None:
     for node in nodes:
         assert world.stop(node) == 0
         world.start(node)
         world.wait_ready(*nodes)
 
 
-def pools(world: DevWorld, node: int) -> dict[str, Any]:
+def pools(world: DevCluster, node: int) -> dict[str, Any]:
     return dict(json.loads(world.command("pool", "list", "--json", node=node)))
 
 
-def formats(world: DevWorld, nodes: range) -> set[int]:
+def formats(world: DevCluster, nodes: range) -> set[int]:
     return {
         json.loads((world.drive(node, drive) / "format.json").read_text())["version"]
         for node in nodes
@@ -50,7 +50,7 @@ def formats(world: DevWorld, nodes: range) -> set[int]:
 
 
 def test_a_cluster_changes_its_program_and_all_of_its_nodes_under_load(
-    world: DevWorld, tmp_path: Path
+    world: DevCluster, tmp_path: Path
 ) -> None:
     old, new = world.pool(1), world.pool(2)
     world.client(1).create_bucket(Bucket="ledger")
@@ -93,7 +93,7 @@ def test_a_cluster_changes_its_program_and_all_of_its_nodes_under_load(
     print(json.dumps({"failed": result["failed"], "p99_ms": result["p99_ms"]}))
 
 
-def test_a_dead_node_is_replaced_by_one_of_another_name(world: DevWorld) -> None:
+def test_a_dead_node_is_replaced_by_one_of_another_name(world: DevCluster) -> None:
     client = world.client(1)
     client.create_bucket(Bucket="kept")
     bodies = {f"key{number}": os.urandom(1000) for number in range(30)}
@@ -122,20 +122,20 @@ def test_a_dead_node_is_replaced_by_one_of_another_name(world: DevWorld) -> None
         assert world.client(4).get_object(Bucket="kept", Key=key)["Body"].read() == body
 
 
-def _replaced(world: DevWorld, old: str, new: str) -> bool:
+def _replaced(world: DevCluster, old: str, new: str) -> bool:
     """The command is refused for some seconds, during which the old node might still be running."""
     return _done(world, "node", "replace", old, new)
 
 
-def _accepted(world: DevWorld, node: str, drive: int) -> bool:
+def _accepted(world: DevCluster, node: str, drive: int) -> bool:
     return _done(world, "drive", "accept", f"{node}{world.drive(4, drive)}")
 
 
-def _whole(world: DevWorld) -> bool:
+def _whole(world: DevCluster) -> bool:
     return _done(world, "heal", "--census")
 
 
-def _done(world: DevWorld, *words: str) -> bool:
+def _done(world: DevCluster, *words: str) -> bool:
     try:
         world.command(*words)
     except AssertionError:

@@ -15,16 +15,16 @@ import pytest
 
 from node.cli.dev import NODE_COMMAND
 
-from .dev_world import CREDENTIALS, ROOT, DevWorld
+from .dev_cluster import CREDENTIALS, ROOT, DevCluster
 
 pytestmark = pytest.mark.timeout(400)
 VICTIM, DISK = 4, 1
 
 
 @pytest.fixture
-def world() -> Iterator[DevWorld]:
+def world() -> Iterator[DevCluster]:
     """Four nodes with two drives each (4+4)."""
-    world = DevWorld(nodes=4, drives=2)
+    world = DevCluster(nodes=4, drives=2)
     try:
         world.up()
         yield world
@@ -32,7 +32,7 @@ def world() -> Iterator[DevWorld]:
         world.down()
 
 
-def holdfast(world: DevWorld, *arguments: str) -> subprocess.CompletedProcess[str]:
+def holdfast(world: DevCluster, *arguments: str) -> subprocess.CompletedProcess[str]:
     member = world.members[0]
     return subprocess.run(
         [*NODE_COMMAND[:-1], *arguments],
@@ -43,7 +43,7 @@ def holdfast(world: DevWorld, *arguments: str) -> subprocess.CompletedProcess[st
     )
 
 
-def drive_state(world: DevWorld) -> tuple[str, str]:
+def drive_state(world: DevCluster) -> tuple[str, str]:
     """Returns the state and id of the wiped drive, as node 1 reports them."""
     answer = json.loads(holdfast(world, "status", "--json").stdout)
     node = answer["nodes"][VICTIM - 1]
@@ -54,7 +54,7 @@ def drive_state(world: DevWorld) -> tuple[str, str]:
 class Ledger:
     """chaos.ledger as a process of its own."""
 
-    def __init__(self, world: DevWorld, journal: Path) -> None:
+    def __init__(self, world: DevCluster, journal: Path) -> None:
         self._world, self._journal = world, journal
         self._writing: subprocess.Popen[str] | None = None
 
@@ -104,7 +104,7 @@ class Ledger:
 
 
 def test_a_drive_that_is_wiped_while_serving_is_taken_in_and_filled(
-    world: DevWorld, tmp_path: Path
+    world: DevCluster, tmp_path: Path
 ) -> None:
     world.client().create_bucket(Bucket="ledger")
     ledger = Ledger(world, tmp_path / "journal")

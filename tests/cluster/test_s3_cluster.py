@@ -22,7 +22,7 @@ from botocore.exceptions import ClientError
 
 from tests.contract import encryption_story, object_lock_story, versioning_story
 
-from .dev_world import DevWorld
+from .dev_cluster import DevCluster
 
 pytestmark = pytest.mark.timeout(300)
 KIB, MIB = 1024, 1024 * 1024
@@ -33,8 +33,8 @@ def content(size: int, seed: int = 0) -> bytes:
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[DevWorld]:
-    world = DevWorld(HOLDFAST_LIFECYCLE_DAY_S="5")
+def world() -> Iterator[DevCluster]:
+    world = DevCluster(HOLDFAST_LIFECYCLE_DAY_S="5")
     try:
         world.up()
         yield world
@@ -43,7 +43,7 @@ def world() -> Iterator[DevWorld]:
 
 
 @pytest.fixture
-def bucket(world: DevWorld, request: pytest.FixtureRequest) -> str:
+def bucket(world: DevCluster, request: pytest.FixtureRequest) -> str:
     name = request.node.name.replace("_", "-").replace("[", "-").replace("]", "").lower()[:60]
     world.client(1).create_bucket(Bucket=name.strip("-"))
     return name.strip("-")
@@ -58,7 +58,7 @@ def code(error: pytest.ExceptionInfo[ClientError]) -> tuple[int, str]:
 SIZES = [0, 1, 4 * KIB, 128 * KIB, MIB, MIB + 1, 5 * MIB, 32 * MIB - 1, 32 * MIB, 40 * MIB]
 
 
-def test_sizes_and_ranges(world: DevWorld, bucket: str) -> None:
+def test_sizes_and_ranges(world: DevCluster, bucket: str) -> None:
     for number, size in enumerate(SIZES):
         data = content(size)
         writer, reader = world.client(1 + number % 4), world.client(1 + (number + 1) % 4)
@@ -82,7 +82,7 @@ def test_sizes_and_ranges(world: DevWorld, bucket: str) -> None:
         assert code(refused) == (416, "InvalidRange")
 
 
-def test_multipart_by_the_transfer_manager(world: DevWorld, bucket: str) -> None:
+def test_multipart_by_the_transfer_manager(world: DevCluster, bucket: str) -> None:
     data = content(23 * MIB)
     config = TransferConfig(multipart_threshold=5 * MIB, multipart_chunksize=5 * MIB)
     world.client(2).upload_fileobj(io.BytesIO(data), bucket, "big", Config=config)
@@ -100,7 +100,7 @@ def test_multipart_by_the_transfer_manager(world: DevWorld, bucket: str) -> None
     assert world.client(2).get_object(Bucket=bucket, Key="copy")["Body"].read() == data
 
 
-def test_multipart_by_hand_over_all_nodes(world: DevWorld, bucket: str) -> None:
+def test_multipart_by_hand_over_all_nodes(world: DevCluster, bucket: str) -> None:
     one, two = content(5 * MIB, 1), content(MIB + 7, 2)
     upload = world.client(1).create_multipart_upload(Bucket=bucket, Key="k", Metadata={"a": "b"})
     named = {"Bucket": bucket, "Key": "k", "UploadId": upload["UploadId"]}
@@ -134,7 +134,7 @@ def test_multipart_by_hand_over_all_nodes(world: DevWorld, bucket: str) -> None:
 
 
 @pytest.mark.parametrize("algorithm", ["CRC32", "CRC32C", "CRC64NVME", "SHA1", "SHA256"])
-def test_checksums(world: DevWorld, bucket: str, algorithm: str) -> None:
+def test_checksums(world: DevCluster, bucket: str, algorithm: str) -> None:
     field = f"Checksum{algorithm}"
     for size in (10, 3 * MIB):
         data = content(size)
@@ -151,7 +151,7 @@ def test_checksums(world: DevWorld, bucket: str, algorithm: str) -> None:
     assert world.client(2).get_object(Bucket=bucket, Key="k")["Body"].read() == data
 
 
-def test_presigned(world: DevWorld, bucket: str) -> None:
+def test_presigned(world: DevCluster, bucket: str) -> None:
     named = {"Bucket": bucket, "Key": "p q/ü+%"}
     put = world.client(1, signature_version="s3v4").generate_presigned_url(
         "put_object", Params=named, ExpiresIn=60
@@ -189,7 +189,7 @@ ODD_KEYS = [
 ]
 
 
-def test_odd_keys(world: DevWorld, bucket: str) -> None:
+def test_odd_keys(world: DevCluster, bucket: str) -> None:
     for number, key in enumerate(ODD_KEYS):
         world.client(1 + number % 4).put_object(Bucket=bucket, Key=key, Body=key.encode())
     for number, key in enumerate(ODD_KEYS):
@@ -210,7 +210,7 @@ def test_odd_keys(world: DevWorld, bucket: str) -> None:
         assert code(refused) == (400, want)
 
 
-def test_lists_page_by_page(world: DevWorld, bucket: str) -> None:
+def test_lists_page_by_page(world: DevCluster, bucket: str) -> None:
     keys = sorted(f"{group}/{number:03}" for group in "abc" for number in range(12))
     for number, key in enumerate(keys):
         world.client(1 + number % 4).put_object(Bucket=bucket, Key=key, Body=b"")
@@ -238,19 +238,19 @@ def test_lists_page_by_page(world: DevWorld, bucket: str) -> None:
     assert [o["Key"] for o in inner["Contents"]] == ["b/011"]
 
 
-def test_encryption(world: DevWorld, bucket: str) -> None:
+def test_encryption(world: DevCluster, bucket: str) -> None:
     encryption_story.tell(world.client(1), world.client(3), bucket)
 
 
-def test_versions(world: DevWorld, bucket: str) -> None:
+def test_versions(world: DevCluster, bucket: str) -> None:
     versioning_story.tell(world.client(2), world.client(4), bucket)
 
 
-def test_object_lock(world: DevWorld) -> None:
+def test_object_lock(world: DevCluster) -> None:
     object_lock_story.tell(world.client(1), world.client(3), "locked-bucket")
 
 
-def test_objects_expire(world: DevWorld, bucket: str) -> None:
+def test_objects_expire(world: DevCluster, bucket: str) -> None:
     client = world.client(2)
     client.put_object(Bucket=bucket, Key="tmp/1", Body=b"1")
     client.put_object(Bucket=bucket, Key="kept", Body=b"1")
@@ -265,7 +265,7 @@ def test_objects_expire(world: DevWorld, bucket: str) -> None:
     world.until(lambda: left() == ["kept"], "the end of an object whose day is over")
 
 
-def test_an_inventory_is_delivered(world: DevWorld, bucket: str) -> None:
+def test_an_inventory_is_delivered(world: DevCluster, bucket: str) -> None:
     client = world.client(2)
     client.put_object(Bucket=bucket, Key="photos/1 2", Body=b"content")
     there = {"Bucket": f"arn:aws:s3:::{bucket}", "Format": "CSV", "Prefix": "lists"}
@@ -299,7 +299,7 @@ def test_an_inventory_is_delivered(world: DevWorld, bucket: str) -> None:
     assert gzip.decompress(data).decode() == f'"{bucket}","photos/1%202","7","{etag}"\n'
 
 
-def test_conditions_and_buckets(world: DevWorld, bucket: str) -> None:
+def test_conditions_and_buckets(world: DevCluster, bucket: str) -> None:
     client = world.client(3)
     client.put_object(Bucket=bucket, Key="k", Body=b"1", IfNoneMatch="*")
     with pytest.raises(ClientError) as refused:
@@ -323,14 +323,14 @@ def test_conditions_and_buckets(world: DevWorld, bucket: str) -> None:
 
 # ---- bad input ----
 def raw(
-    world: DevWorld, method: str, target: str, body: bytes = b"", **headers: str
+    world: DevCluster, method: str, target: str, body: bytes = b"", **headers: str
 ) -> tuple[int, bytes]:
     """Sends a signed request with an arbitrary query, headers and body. Returns the status and the body."""
     from botocore.auth import S3SigV4Auth
     from botocore.awsrequest import AWSRequest
     from botocore.credentials import Credentials
 
-    from .dev_world import CREDENTIALS
+    from .dev_cluster import CREDENTIALS
 
     request = AWSRequest(method, world.s3_url(1) + target, data=body, headers=dict(headers))
     signer = S3SigV4Auth(Credentials(CREDENTIALS.user, CREDENTIALS.password), "s3", "us-east-1")
@@ -366,7 +366,7 @@ BAD = [
 
 @pytest.mark.parametrize(("method", "target", "body", "status", "error"), BAD)
 def test_bad_requests(
-    world: DevWorld, method: str, target: str, body: bytes, status: int, error: bytes
+    world: DevCluster, method: str, target: str, body: bytes, status: int, error: bytes
 ) -> None:
     name = "bad-requests"
     try:
@@ -378,7 +378,7 @@ def test_bad_requests(
     assert b"Traceback" not in answer
 
 
-def test_bodies_that_are_not_what_they_say(world: DevWorld, bucket: str) -> None:
+def test_bodies_that_are_not_what_they_say(world: DevCluster, bucket: str) -> None:
     client = world.client(1)
     client.put_object(Bucket=bucket, Key="k", Body=b"there")
     for headers, want in (
@@ -411,7 +411,7 @@ def test_bodies_that_are_not_what_they_say(world: DevWorld, bucket: str) -> None
 class Load:
     """Writes and reads unique values through some nodes, and records every failure."""
 
-    def __init__(self, world: DevWorld, bucket: str, nodes: tuple[int, ...], size: int) -> None:
+    def __init__(self, world: DevCluster, bucket: str, nodes: tuple[int, ...], size: int) -> None:
         self.world, self.bucket, self.size = world, bucket, size
         self.acknowledged: dict[str, bytes] = {}
         self.failures: list[str] = []
@@ -460,7 +460,7 @@ class Load:
 
 
 def test_a_killed_node_costs_no_request_of_the_others_and_comes_back(
-    world: DevWorld, bucket: str
+    world: DevCluster, bucket: str
 ) -> None:
     with Load(world, bucket, (1, 2, 3), 20 * KIB) as load:
         load.goes_on()
@@ -475,7 +475,7 @@ def test_a_killed_node_costs_no_request_of_the_others_and_comes_back(
     load.check(4)
 
 
-def test_a_frozen_node_costs_no_request_of_the_others(world: DevWorld, bucket: str) -> None:
+def test_a_frozen_node_costs_no_request_of_the_others(world: DevCluster, bucket: str) -> None:
     with Load(world, bucket, (1, 2, 3), 2 * MIB) as load:
         load.goes_on()
         world.signal(4, signal.SIGSTOP)
@@ -490,7 +490,7 @@ def test_a_frozen_node_costs_no_request_of_the_others(world: DevWorld, bucket: s
     load.check(4)
 
 
-def test_a_node_that_is_stopped_says_goodbye_in_time(world: DevWorld, bucket: str) -> None:
+def test_a_node_that_is_stopped_says_goodbye_in_time(world: DevCluster, bucket: str) -> None:
     world.client(3).put_object(Bucket=bucket, Key="k", Body=b"v")
     assert world.stop(3) == 0
     world.client(1).put_object(Bucket=bucket, Key="k", Body=b"w")

@@ -10,7 +10,7 @@ import pytest
 
 from tests.servers.process import request, until
 
-from .dev_world import CREDENTIALS, DevWorld
+from .dev_cluster import CREDENTIALS, DevCluster
 
 pytestmark = pytest.mark.timeout(400)
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.timeout(400)
 @pytest.fixture(scope="module")
 def world():
     """Four nodes with one drive each. Reads tolerate the loss of two drives, and writes of one."""
-    world = DevWorld(nodes=4, drives=1)
+    world = DevCluster(nodes=4, drives=1)
     try:
         world.up()
         world.client().create_bucket(Bucket="data")

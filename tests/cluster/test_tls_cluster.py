@@ -12,7 +12,7 @@ import pytest
 
 from tests.fakes.authority import Authority
 
-from .dev_world import DevWorld
+from .dev_cluster import DevCluster
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 def test_everything_is_encrypted_on_the_way(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     files = authority.files()
-    world = DevWorld(
+    world = DevCluster(
         nodes=3,
         drives=2,
         HOLDFAST_TLS_CERTIFICATE=files.certificate,

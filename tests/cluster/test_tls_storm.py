@@ -17,7 +17,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from tests.contract.test_tls_renewals import knock
 from tests.fakes.authority import Authority
 
-from .dev_world import DevWorld
+from .dev_cluster import DevCluster
 
 SECONDS = float(os.environ.get("TLS_STORM_S", "120"))
 RENEW_EVERY_S = 10.0
@@ -30,7 +30,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(SECONDS + 900)]
 class Writers:
     """Retries failed writes on another node, and records which were acknowledged."""
 
-    def __init__(self, world: DevWorld) -> None:
+    def __init__(self, world: DevCluster) -> None:
         self.clients = [world.client(node) for node in world.numbers]
         self.written: list[str] = []
         self.refused: list[str] = []
@@ -62,7 +62,7 @@ def _renew(authority: Authority, until: float) -> None:
 def test_no_node_dies(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     files = authority.files()
-    world = DevWorld(
+    world = DevCluster(
         drives=1,
         HOLDFAST_TLS_CERTIFICATE=files.certificate,
         HOLDFAST_TLS_KEY=files.key,

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from .dev_world import CREDENTIALS, ROOT, DevWorld
-from .holdings import Holdings, ask, connect, differences, of_account, of_identities
+from .dev_cluster import CREDENTIALS, ROOT, DevCluster
 from .ledger import Ledger
-from .neighbours import take_turns
+from .mixed_requests import alternate_requests
 from .release import LEVELS, unpack
+from .snapshots import Snapshot, account_snapshot, connect, differences, identity_snapshot, outcome
 
 pytestmark = pytest.mark.timeout(600)
 LEDGER = "ledger"
@@ -36,10 +36,10 @@ def released(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture
-def world(commit: str, released: Path) -> Iterator[DevWorld]:
+def world(commit: str, released: Path) -> Iterator[DevCluster]:
     """A cluster in which every node runs the released commit."""
     # Holding the older feature level keeps the downgrade possible.
-    world = DevWorld(drives=1, HOLDFAST_FEATURE_LEVEL=LEVELS[commit])
+    world = DevCluster(drives=1, HOLDFAST_FEATURE_LEVEL=LEVELS[commit])
     world.programs = dict.fromkeys(world.numbers, released)
     # Half of the upgraded nodes use workers, which must make no difference to the other nodes.
     world.of_today = {node: {"HOLDFAST_WORKERS": "2"} for node in (1, 3)}
@@ -50,7 +50,7 @@ def world(commit: str, released: Path) -> Iterator[DevWorld]:
         world.down()
 
 
-def replace(world: DevWorld, nodes: Iterable[int], program: Path, *, dies: bool = False) -> None:
+def replace(world: DevCluster, nodes: Iterable[int], program: Path, *, dies: bool = False) -> None:
     """Restarts the nodes with `program` one at a time, each as soon as the cluster can tolerate its loss."""
     for node in nodes:
         world.wait_ready(node, what="cluster?maintenance=true")
@@ -63,13 +63,15 @@ def replace(world: DevWorld, nodes: Iterable[int], program: Path, *, dies: bool 
         world.wait_ready(*world.numbers)
 
 
-def exchange(world: DevWorld, one: int, other: int, bucket: str) -> None:
-    take_turns(connect(world.s3_url(one), ROOT_KEY), connect(world.s3_url(other), ROOT_KEY), bucket)
+def exchange(world: DevCluster, one: int, other: int, bucket: str) -> None:
+    alternate_requests(
+        connect(world.s3_url(one), ROOT_KEY), connect(world.s3_url(other), ROOT_KEY), bucket
+    )
     for by, at in ((one, other), (other, one)):
         welcome(world, by, at, bucket)
 
 
-def welcome(world: DevWorld, by: int, at: int, bucket: str) -> None:
+def welcome(world: DevCluster, by: int, at: int, bucket: str) -> None:
     """Creates a user and a bucket policy at node `by`, and checks that node `at` applies both."""
     iam, name = connect(world.s3_url(by), ROOT_KEY, "iam"), f"guest-{bucket}-{by}"
     arn = iam.create_user(UserName=name)["User"]["Arn"]
@@ -83,25 +85,27 @@ def welcome(world: DevWorld, by: int, at: int, bucket: str) -> None:
     }
     policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
     connect(world.s3_url(by), ROOT_KEY).put_bucket_policy(Bucket=bucket, Policy=policy)
-    reads = partial(ask, guest.get_object, Bucket=bucket, Key="turns")
+    reads = partial(outcome, guest.get_object, Bucket=bucket, Key="turns")
     world.until(lambda: isinstance(reads(), dict), f"{name} to be let in", 15)
-    assert ask(guest.get_object, Bucket=bucket, Key="held") == "AccessDenied"
+    assert outcome(guest.get_object, Bucket=bucket, Key="held") == "AccessDenied"
 
 
-def news(world: DevWorld, node: int, bucket: str) -> None:
+def news(world: DevCluster, node: int, bucket: str) -> None:
     """Writes with checksums that 76d3550 lacks. Each write must be refused or be readable by the older version."""
     s3 = connect(world.s3_url(node), ROOT_KEY)
     for algorithm in ("SHA512", "XXHASH3", "XXHASH64", "XXHASH128"):
         at = {"Bucket": bucket, "Key": f"new/{algorithm}"}
-        ask(s3.put_object, **at, Body=b"new", ChecksumAlgorithm=algorithm)
+        outcome(s3.put_object, **at, Body=b"new", ChecksumAlgorithm=algorithm)
 
 
-def holdings(world: DevWorld, node: int) -> Holdings:
+def holdings(world: DevCluster, node: int) -> Snapshot:
     url = world.s3_url(node)
-    return of_account(url, "root", ROOT_KEY, without=LEDGER) | of_identities(url, ROOT_KEY)
+    return account_snapshot(url, "root", ROOT_KEY, without=LEDGER) | identity_snapshot(
+        url, ROOT_KEY
+    )
 
 
-def check(world: DevWorld, ledger: Ledger, writing: subprocess.Popen[str]) -> None:
+def check(world: DevCluster, ledger: Ledger, writing: subprocess.Popen[str]) -> None:
     """Checks that no request failed at every node, and that every acknowledged write is fully redundant."""
     result = json.loads(writing.communicate("stop\n", timeout=60)[0])
     assert result["wrong"] == [] and result["failed"] == 0, result["failures"]
@@ -111,7 +115,7 @@ def check(world: DevWorld, ledger: Ledger, writing: subprocess.Popen[str]) -> No
     world.until(lambda: whole(world), "every object to be whole", 180)
 
 
-def whole(world: DevWorld) -> bool:
+def whole(world: DevCluster) -> bool:
     try:
         return "whole" in world.command("heal", "--census")
     except AssertionError:  # repair has not finished
@@ -119,7 +123,7 @@ def whole(world: DevWorld) -> bool:
 
 
 def test_nodes_are_replaced_one_by_one_and_back(
-    world: DevWorld, released: Path, tmp_path: Path
+    world: DevCluster, released: Path, tmp_path: Path
 ) -> None:
     world.client(1).create_bucket(Bucket=LEDGER)
     ledger = Ledger(world, tmp_path / "journal", *world.numbers)
@@ -144,7 +148,7 @@ def test_nodes_are_replaced_one_by_one_and_back(
 @pytest.mark.full
 @pytest.mark.timeout(1800)
 def test_both_programs_live_together_for_long_and_lose_power(
-    world: DevWorld, released: Path, tmp_path: Path
+    world: DevCluster, released: Path, tmp_path: Path
 ) -> None:
     """Switches versions in random order, killing the node every second time, and then upgrades permanently."""
     world.client(1).create_bucket(Bucket=LEDGER)

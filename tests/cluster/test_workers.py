@@ -20,9 +20,9 @@ import pytest
 
 from chaos.world import descendants, workers
 
-from .dev_world import CREDENTIALS, DevWorld
-from .holdings import ask, connect
+from .dev_cluster import CREDENTIALS, DevCluster
 from .ledger import Ledger
+from .snapshots import connect, outcome
 
 pytestmark = pytest.mark.timeout(300)
 ROOT_KEY = (CREDENTIALS.user, CREDENTIALS.password)
@@ -35,9 +35,9 @@ def audit(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def node(audit: Path) -> Iterator[DevWorld]:
+def node(audit: Path) -> Iterator[DevCluster]:
     """One node with four drives and three workers."""
-    world = DevWorld(
+    world = DevCluster(
         nodes=1,
         HOLDFAST_WORKERS="3",
         HOLDFAST_MEMORY_LIMIT="640MiB",
@@ -50,20 +50,20 @@ def node(audit: Path) -> Iterator[DevWorld]:
         world.down()
 
 
-def at(world: DevWorld) -> list[int]:
+def at(world: DevCluster) -> list[int]:
     return workers(descendants(world.processes[1].pid))
 
 
-def whole(world: DevWorld, count: int = 3) -> bool:
+def whole(world: DevCluster, count: int = 3) -> bool:
     return f"holdfast_workers {count}.0" in world.metrics(1)
 
 
-def counted(world: DevWorld, sample: str) -> float:
+def counted(world: DevCluster, sample: str) -> float:
     lines = [line for line in world.metrics(1).splitlines() if line.startswith(sample)]
     return sum(float(line.rpartition(" ")[2]) for line in lines)
 
 
-def test_whoever_answers_knows_what_was_changed(node: DevWorld) -> None:
+def test_whoever_answers_knows_what_was_changed(node: DevCluster) -> None:
     """Each client opens a new connection to an arbitrary worker, which must already know the last change."""
     owner = node.client(1)
     owner.create_bucket(Bucket="changed")
@@ -76,7 +76,7 @@ def test_whoever_answers_knows_what_was_changed(node: DevWorld) -> None:
     def everybody() -> set[object]:
         found = set()
         for _ in range(MANY):
-            answer = ask(connect(node.s3_url(1), key).get_object, Bucket="changed", Key="k")
+            answer = outcome(connect(node.s3_url(1), key).get_object, Bucket="changed", Key="k")
             found.add(answer if isinstance(answer, str) else "read")
         return found
 
@@ -99,7 +99,7 @@ def test_whoever_answers_knows_what_was_changed(node: DevWorld) -> None:
         assert node.client(1).get_object(Bucket="changed", Key="k")["Body"].read() == b"%d" % turn
 
 
-def test_the_node_counts_and_tells_for_all(node: DevWorld, audit: Path) -> None:
+def test_the_node_counts_and_tells_for_all(node: DevCluster, audit: Path) -> None:
     def noted(words: str) -> int:
         return sum(words in line for line in audit.read_text().splitlines())
 
@@ -107,14 +107,14 @@ def test_the_node_counts_and_tells_for_all(node: DevWorld, audit: Path) -> None:
     sample = 'holdfast_requests_total{operation="HeadBucket",status="404"}'
     before = counted(node, sample)
     for _ in range(MANY):
-        assert ask(node.client(1).head_bucket, Bucket="nobody-made-this") == "404"
+        assert outcome(node.client(1).head_bucket, Bucket="nobody-made-this") == "404"
     node.until(lambda: counted(node, sample) == before + MANY, "all requests to be counted", 10)
     assert "nobody-made-this" in node.command("trace", "--failed")
     node.until(lambda: noted("written-down") > 0, "the node to note what it did itself", 10)
     assert (noted("nobody-made-this"), noted("written-down")) == (MANY, 1)
 
 
-def test_workers_that_die_lose_nothing_and_are_replaced(node: DevWorld, tmp_path: Path) -> None:
+def test_workers_that_die_lose_nothing_and_are_replaced(node: DevCluster, tmp_path: Path) -> None:
     node.client(1).create_bucket(Bucket="ledger")
     ledger = Ledger(node, tmp_path / "journal", 1, 1)  # a failed request is retried once
     writing = ledger.write("--rate", "60", "--conns", "12", "--seconds", "60")
@@ -135,14 +135,14 @@ def test_workers_that_die_lose_nothing_and_are_replaced(node: DevWorld, tmp_path
     assert found["wrong"] == [] and found["failed"] == 0 and found["keys"] > 10
 
 
-def test_a_hung_worker_is_replaced(node: DevWorld) -> None:
+def test_a_hung_worker_is_replaced(node: DevCluster) -> None:
     hung = at(node)[0]
     os.kill(hung, signal.SIGSTOP)
     node.until(lambda: hung not in at(node), "the worker to be given up", 30)
     node.until(partial(whole, node), "another worker", 20)
 
 
-def test_a_stop_lets_requests_end_and_a_death_takes_all(node: DevWorld) -> None:
+def test_a_stop_lets_requests_end_and_a_death_takes_all(node: DevCluster) -> None:
     node.client(1).create_bucket(Bucket="last")
     url = node.client(1).generate_presigned_url("put_object", {"Bucket": "last", "Key": "words"})
     host, _, path = url.removeprefix("http://").partition("/")

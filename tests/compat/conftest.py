@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.dev_world import DevWorld
+from tests.cluster.dev_cluster import DevCluster
 from tests.compat.cluster import HEALTHY, ONE_DARK, ONE_NODE, cluster
 from tests.compat.tool import MIB, content
 
@@ -20,7 +20,7 @@ from tests.compat.tool import MIB, content
         pytest.param(ONE_DARK, marks=pytest.mark.full),
     ],
 )
-def world(request: pytest.FixtureRequest) -> Iterator[DevWorld]:
+def world(request: pytest.FixtureRequest) -> Iterator[DevCluster]:
     with cluster(request.param) as world:
         yield world
 

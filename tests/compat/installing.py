@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.dev_world import ROOT
+from tests.cluster.dev_cluster import ROOT
 
 TOOLS = ROOT / "var/tools"
 INSTALL_S = 400.0

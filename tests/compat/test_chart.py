@@ -19,7 +19,7 @@ from erasure.geometry import tolerance
 from node.cli.client import get_status
 from node.config.settings import Settings, load
 from node.config.volumes import parse_volumes
-from tests.cluster.dev_world import free_base_port
+from tests.cluster.dev_cluster import free_base_port
 from tests.compat.chart import (
     CHART,
     EVERYTHING,

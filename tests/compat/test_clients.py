@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.dev_world import CREDENTIALS, DevWorld
+from tests.cluster.dev_cluster import CREDENTIALS, DevCluster
 from tests.compat.tool import CLIENTS, MIB, Tool, base_environ, content, same
 
 pytestmark = pytest.mark.timeout(240)
@@ -25,7 +25,7 @@ def clients() -> None:
         pytest.skip("scripts/test-setup.sh could not get the AWS CLI and s3cmd")
 
 
-def aws_cli(world: DevWorld, files: Path) -> Tool:
+def aws_cli(world: DevCluster, files: Path) -> Tool:
     return Tool(
         [str(CLIENTS / "aws"), "--endpoint-url", world.s3_url(1)],
         {
@@ -39,7 +39,7 @@ def aws_cli(world: DevWorld, files: Path) -> Tool:
     )
 
 
-def test_the_aws_cli_opens_a_bucket(world: DevWorld, files: Path) -> None:
+def test_the_aws_cli_opens_a_bucket(world: DevCluster, files: Path) -> None:
     aws = aws_cli(world, files)
     name = ("--bucket", "cli-open")
     aws("s3", "mb", "s3://cli-open")
@@ -63,7 +63,7 @@ def test_the_aws_cli_opens_a_bucket(world: DevWorld, files: Path) -> None:
         assert answer.read() == content(12, 12)
 
 
-def test_the_aws_cli(world: DevWorld, files: Path) -> None:
+def test_the_aws_cli(world: DevCluster, files: Path) -> None:
     aws = aws_cli(world, files)
     aws("s3", "mb", "s3://cli-bucket")
     assert "cli-bucket" in aws("s3", "ls")
@@ -100,7 +100,7 @@ def test_the_aws_cli(world: DevWorld, files: Path) -> None:
 
 
 @pytest.mark.full
-def test_the_aws_cli_on_a_versioned_bucket(world: DevWorld, files: Path) -> None:
+def test_the_aws_cli_on_a_versioned_bucket(world: DevCluster, files: Path) -> None:
     """What `sync --delete` took away comes back by its version."""
     aws = aws_cli(world, files)
     name = ("--bucket", "cli-versions")
@@ -125,7 +125,7 @@ def test_the_aws_cli_on_a_versioned_bucket(world: DevWorld, files: Path) -> None
     assert (files / "undeleted").read_bytes() == b""
 
 
-def test_curl(world: DevWorld, files: Path) -> None:
+def test_curl(world: DevCluster, files: Path) -> None:
     if shutil.which("curl") is None:
         pytest.skip("curl is not there")
     curl = Tool(
@@ -147,7 +147,7 @@ def test_curl(world: DevWorld, files: Path) -> None:
     assert "404" in curl(f"{bucket}/a%20b%2Bc", fails=True)
 
 
-def test_s3cmd(world: DevWorld, files: Path) -> None:
+def test_s3cmd(world: DevCluster, files: Path) -> None:
     host = world.s3_url(1).removeprefix("http://")
     s3cmd = Tool(
         [
@@ -187,7 +187,7 @@ def test_s3cmd(world: DevWorld, files: Path) -> None:
     s3cmd("rb", "s3://cmd-bucket")
 
 
-def test_minio_py(world: DevWorld, files: Path) -> None:
+def test_minio_py(world: DevCluster, files: Path) -> None:
     python = CLIENTS / "python"
     if subprocess.run([python, "-c", "import minio"], capture_output=True).returncode:
         pytest.skip("minio-py is not there: make test-setup gets it")
@@ -196,7 +196,7 @@ def test_minio_py(world: DevWorld, files: Path) -> None:
     story(CREDENTIALS.user, CREDENTIALS.password)
 
 
-def test_rclone(world: DevWorld, files: Path) -> None:
+def test_rclone(world: DevCluster, files: Path) -> None:
     program = shutil.which("rclone", path=f"{CLIENTS}:{os.environ['PATH']}")
     if program is None:
         pytest.skip("rclone is not there: make test-setup gets it")

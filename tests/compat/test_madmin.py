@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.dev_world import CREDENTIALS, DevWorld
+from tests.cluster.dev_cluster import CREDENTIALS, DevCluster
 from tests.compat.installing import from_go
 from tests.fakes.foreign_archives import iam_archive
 
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 STORY = Path(__file__).with_name("madmin_story.go")
 
 
-def test_the_client_library_finds_what_it_asks_for(world: DevWorld, tmp_path: Path) -> None:
+def test_the_client_library_finds_what_it_asks_for(world: DevCluster, tmp_path: Path) -> None:
     story = from_go("madmin", STORY, "github.com/minio/madmin-go/v3@v3.0.109")
     archive = tmp_path / "old-iam-info.zip"
     archive.write_bytes(iam_archive())

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.dev_world import CREDENTIALS, DevWorld
+from tests.cluster.dev_cluster import CREDENTIALS, DevCluster
 from tests.compat.browser import browser_story
 from tests.compat.cluster import HEALTHY, ONE_DARK, cluster
 from tests.compat.installing import from_debian, from_npm, from_pypi
@@ -25,7 +25,7 @@ KEYS = (CREDENTIALS.user, CREDENTIALS.password)
 
 
 @pytest.fixture(scope="module", params=[HEALTHY, ONE_DARK])
-def world(request: pytest.FixtureRequest) -> Iterator[DevWorld]:
+def world(request: pytest.FixtureRequest) -> Iterator[DevCluster]:
     with cluster(request.param) as world:
         yield world
 
@@ -39,13 +39,13 @@ def aws_environ(home: Path) -> dict[str, str]:
     }
 
 
-def test_s3fs_pandas_and_pyarrow(world: DevWorld, tmp_path: Path) -> None:
+def test_s3fs_pandas_and_pyarrow(world: DevCluster, tmp_path: Path) -> None:
     python = from_pypi("data", "s3fs", "pandas", "pyarrow") / "python"
     story = Tool([str(python), str(HERE / "data_story.py")], base_environ(tmp_path), tmp_path)
     story(world.s3_url(1), *KEYS)
 
 
-def test_boto3(world: DevWorld) -> None:
+def test_boto3(world: DevCluster) -> None:
     """What it is used for beside plain objects, at two nodes in turns."""
     here, there = world.client(1), world.client(3)
     for story, bucket in ((versioning_story, "boto-versions"), (encryption_story, "boto-secrets")):
@@ -59,30 +59,30 @@ def test_boto3(world: DevWorld) -> None:
     assert back.getvalue() == data
 
 
-def test_aioboto3(world: DevWorld, tmp_path: Path) -> None:
+def test_aioboto3(world: DevCluster, tmp_path: Path) -> None:
     python = from_pypi("aioboto3", "aioboto3") / "python"
     story = Tool([str(python), str(HERE / "aioboto3_story.py")], base_environ(tmp_path), tmp_path)
     story(world.s3_url(1), *KEYS)
 
 
-def test_the_javascript_sdk(world: DevWorld, tmp_path: Path) -> None:
+def test_the_javascript_sdk(world: DevCluster, tmp_path: Path) -> None:
     packages = ("client-s3", "lib-storage", "s3-request-presigner")
     modules = from_npm("aws-sdk-js", *(f"@aws-sdk/{name}" for name in packages))
     story = Tool(["node", str(HERE / "sdk_story.mjs")], base_environ(tmp_path), modules)
     story(world.s3_url(1), *KEYS)
 
 
-def test_minio_js(world: DevWorld, tmp_path: Path) -> None:
+def test_minio_js(world: DevCluster, tmp_path: Path) -> None:
     modules = from_npm("minio-js", "minio")
     story = Tool(["node", str(HERE / "minio_story.mjs")], base_environ(tmp_path), modules)
     story(world.s3_url(1), *KEYS)
 
 
-def test_a_browser(world: DevWorld, tmp_path: Path) -> None:
+def test_a_browser(world: DevCluster, tmp_path: Path) -> None:
     browser_story(world.client(signature_version="s3v4"), tmp_path / "profile")
 
 
-def test_restic(world: DevWorld, files: Path) -> None:
+def test_restic(world: DevCluster, files: Path) -> None:
     restic = Tool(
         [str(from_debian("restic", "restic") / "usr/bin/restic")],
         {
@@ -105,7 +105,7 @@ def test_restic(world: DevWorld, files: Path) -> None:
     restic("check")
 
 
-def test_duplicity(world: DevWorld, files: Path) -> None:
+def test_duplicity(world: DevCluster, files: Path) -> None:
     if shutil.which("gpg") is None:
         pytest.skip("gpg is not there")
     duplicity = Tool(
@@ -131,7 +131,7 @@ def test_duplicity(world: DevWorld, files: Path) -> None:
         subprocess.run(kill, capture_output=True, timeout=30)
 
 
-def test_s3fs_fuse(world: DevWorld, files: Path) -> None:
+def test_s3fs_fuse(world: DevCluster, files: Path) -> None:
     if os.geteuid() != 0 or not Path("/dev/fuse").exists():
         pytest.skip("mounting needs root and /dev/fuse")
     tree = from_debian("s3fs-fuse", "s3fs", "fuse3", "libfuse2")

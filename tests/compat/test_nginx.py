@@ -18,7 +18,7 @@ import httpx
 import pytest
 from botocore.config import Config
 
-from tests.cluster.dev_world import ROOT
+from tests.cluster.dev_cluster import ROOT
 from tests.compat.installing import from_debian
 from tests.fakes.s3_world import (
     ROOT as KEY,

@@ -7,7 +7,7 @@ import os
 import subprocess
 from pathlib import Path
 
-from tests.cluster.dev_world import ROOT
+from tests.cluster.dev_cluster import ROOT
 
 CLIENTS = ROOT / "var/tools/clients/bin"
 MIB = 1024 * 1024

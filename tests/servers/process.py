@@ -28,7 +28,7 @@ from tests.servers.certificates import Certificates
 ROOT = Path(__file__).resolve().parents[2]
 START_S = 120.0
 _FOLDERS = (ROOT / "var/tools/servers/bin", ROOT / "var/tools/bin")
-# Below the ephemeral ports, which outgoing connections take, and below those of tests/cluster/dev_world.py.
+# Below the ephemeral ports, which outgoing connections take, and below those of tests/cluster/dev_cluster.py.
 _FIRST_PORT, _PORTS = 11_000, 9_900
 _next_port = itertools.count(os.getpid() * 37 % 99 * 100)
 

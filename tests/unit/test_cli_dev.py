@@ -21,7 +21,7 @@ from node.config.settings import InvalidConfig, load
 from node.drives.format import encode_format, new_format, new_pool
 from node.errors import ConfigError
 from node.limits import GIB
-from tests.cluster.dev_world import free_base_port
+from tests.cluster.dev_cluster import free_base_port
 from tests.fakes.waiting import until
 
 CREDENTIALS = Credentials(user="admin", password="long-enough", cluster_secret="s" * 32)

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from tests import surface
-from tests.surface import FILE, Surface, broken, joined, read
+from tests.surface import FILE, Surface, breaking_changes, merged, read
 
 
 def test_nothing_that_was_released_is_gone() -> None:
     released = read(FILE.read_text())
     assert len(released) == 9 and min(map(len, released.values())) > 10
-    assert broken(released, surface.surface()) == []
+    assert breaking_changes(released, surface.surface()) == []
 
 
 def test_the_file_is_as_the_program_writes_it() -> None:
@@ -32,10 +32,10 @@ def test_the_file_is_as_the_program_writes_it() -> None:
     ],
 )
 def test_what_breaks_its_users_is_found(then: str, now: str, found: list[str]) -> None:
-    assert broken(read(f"[s]\n{then}"), read(f"[s]\n{now}")) == found
+    assert breaking_changes(read(f"[s]\n{then}"), read(f"[s]\n{now}")) == found
 
 
 def test_a_new_release_adds_to_the_file_and_takes_nothing_out() -> None:
     then: Surface = {"s": {"a": ("X!", "Y"), "gone": ()}}
     now: Surface = {"s": {"a": ("X", "Z"), "new": ()}}
-    assert joined(then, now) == {"s": {"a": ("X", "Z", "Y"), "gone": (), "new": ()}}
+    assert merged(then, now) == {"s": {"a": ("X", "Z", "Y"), "gone": (), "new": ()}}

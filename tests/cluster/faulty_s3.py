@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qs, urlsplit
 
 
-class Store(ThreadingHTTPServer):
+class FaultyS3Server(ThreadingHTTPServer):
     """Stores objects in memory. `mode` makes it refuse, drop or corrupt some writes."""
 
     daemon_threads = True
@@ -31,7 +31,7 @@ class Store(ThreadingHTTPServer):
 
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
-    server: Store
+    server: FaultyS3Server
 
     def log_message(self, *_args: object) -> None:
         pass

@@ -9,14 +9,14 @@ import pytest
 
 from tests.fakes.s3_abuse import Asker, destroys, odd_paths, query_cases, rows
 
-from .dev_world import CREDENTIALS, DevWorld
+from .dev_cluster import CREDENTIALS, DevCluster
 
 pytestmark = pytest.mark.timeout(600)
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[DevWorld]:
-    world = DevWorld(nodes=1, drives=4)
+def world() -> Iterator[DevCluster]:
+    world = DevCluster(nodes=1, drives=4)
     try:
         world.up()
         yield world
@@ -24,7 +24,7 @@ def world() -> Iterator[DevWorld]:
         world.down()
 
 
-def test_nothing_a_client_asks_is_an_error_of_the_server(world: DevWorld) -> None:
+def test_nothing_a_client_asks_is_an_error_of_the_server(world: DevCluster) -> None:
     address = urlsplit(world.s3_url(1))
     assert address.hostname is not None and address.port is not None
     asker = Asker(address.hostname, address.port, CREDENTIALS.user, CREDENTIALS.password)

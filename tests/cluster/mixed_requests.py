@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 from typing import Any
 
-from .holdings import ask
+from .snapshots import outcome
 
 ALGORITHMS = ("CRC32", "CRC32C", "SHA1", "SHA256", "CRC64NVME")
 MIB = 1 << 20
@@ -21,7 +21,7 @@ def content(seed: str, size: int) -> bytes:
     return (piece * (size // len(piece) + 1))[:size]
 
 
-def take_turns(one: Any, other: Any, bucket: str) -> None:
+def alternate_requests(one: Any, other: Any, bucket: str) -> None:
     """Runs the requests with root clients of two nodes. Creates the bucket and leaves its content in place."""
     one.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
     other.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": [{"Key": "made", "Value": "here"}]})
@@ -93,7 +93,7 @@ def _order(one: Any, other: Any, bucket: str) -> None:
     found = one.list_object_versions(Bucket=bucket, Prefix="turns")["Versions"]
     assert [each["VersionId"] for each in found] == versions[::-1]
     for node in (one, other):
-        assert ask(node.put_object, **at, Body=b"", IfNoneMatch="*") == "PreconditionFailed"
+        assert outcome(node.put_object, **at, Body=b"", IfNoneMatch="*") == "PreconditionFailed"
 
 
 def _lock(one: Any, other: Any, bucket: str) -> None:
@@ -101,4 +101,4 @@ def _lock(one: Any, other: Any, bucket: str) -> None:
         at = {"Bucket": bucket, "Key": "held"}
         at["VersionId"] = holder.put_object(**at, Body=b"stays")["VersionId"]
         holder.put_object_legal_hold(**at, LegalHold={"Status": "ON"})
-        assert ask(remover.delete_object, **at) == "AccessDenied"
+        assert outcome(remover.delete_object, **at) == "AccessDenied"

@@ -13,7 +13,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 Key = tuple[str, str]  # access key and secret key
-Holdings = dict[str, Any]
+Snapshot = dict[str, Any]
 
 SETTINGS = {
     **{
@@ -27,7 +27,7 @@ SETTINGS = {
     "lock": "get_object_lock_configuration",
     "public_access_block": "get_public_access_block",
 }  # fmt: skip
-OF_A_VERSION = ("get_object_tagging", "get_object_retention", "get_object_legal_hold")
+VERSION_SUBRESOURCES = ("get_object_tagging", "get_object_retention", "get_object_legal_hold")
 SSE_C = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
 
 
@@ -48,7 +48,7 @@ def connect(endpoint: str, key: Key, service: str = "s3") -> Any:
     )
 
 
-def ask(call: Callable[..., Any], **arguments: Any) -> Any:
+def outcome(call: Callable[..., Any], **arguments: Any) -> Any:
     """Returns the response, with the SHA-256 digest in place of a body, or the error code."""
     try:
         answer = call(**arguments)
@@ -60,23 +60,23 @@ def ask(call: Callable[..., Any], **arguments: Any) -> Any:
     return answer
 
 
-def of_account(endpoint: str, who: str, key: Key, without: str = "") -> Holdings:
+def account_snapshot(endpoint: str, who: str, key: Key, without: str = "") -> Snapshot:
     """Returns the settings, versions, delete markers and incomplete uploads of every bucket that the key can list."""
     s3, held = connect(endpoint, key), {}
     for bucket in (each["Name"] for each in s3.list_buckets()["Buckets"]):
         if bucket == without:
             continue
         for name, call in SETTINGS.items():
-            held[f"{who} {bucket} {name}"] = ask(getattr(s3, call), Bucket=bucket)
+            held[f"{who} {bucket} {name}"] = outcome(getattr(s3, call), Bucket=bucket)
         for page in s3.get_paginator("list_object_versions").paginate(Bucket=bucket):
             for marker in page.get("DeleteMarkers", []):
                 held[f"{who} {bucket}/{marker['Key']} {marker['VersionId']}"] = marker
             for version in page.get("Versions", []):
                 at = {"Bucket": bucket, "Key": version["Key"], "VersionId": version["VersionId"]}
-                read = ask(s3.get_object, **at)
+                read = outcome(s3.get_object, **at)
                 if isinstance(read, str):
-                    read = ask(s3.get_object, **at, **SSE_C)
-                about = [ask(getattr(s3, call), **at) for call in OF_A_VERSION]
+                    read = outcome(s3.get_object, **at, **SSE_C)
+                about = [outcome(getattr(s3, call), **at) for call in VERSION_SUBRESOURCES]
                 # 76d3550 does not return the version id with the tags.
                 if isinstance(about[0], dict):
                     about[0].pop("VersionId", None)
@@ -88,7 +88,7 @@ def of_account(endpoint: str, who: str, key: Key, without: str = "") -> Holdings
     return plain(held)
 
 
-def of_identities(endpoint: str, key: Key) -> Holdings:
+def identity_snapshot(endpoint: str, key: Key) -> Snapshot:
     """Returns the users with their policies, groups and keys, the customer managed policies and the roles."""
     iam, held = connect(endpoint, key, "iam"), {}
     for user in iam.list_users()["Users"]:
@@ -96,22 +96,22 @@ def of_identities(endpoint: str, key: Key) -> Holdings:
         name = {"UserName": user["UserName"]}
         held[f"user {user['UserName']}"] = [
             user,
-            ask(iam.list_attached_user_policies, **name),
-            ask(iam.list_groups_for_user, **name),
+            outcome(iam.list_attached_user_policies, **name),
+            outcome(iam.list_groups_for_user, **name),
             [
-                ask(iam.get_user_policy, **name, PolicyName=policy)
+                outcome(iam.get_user_policy, **name, PolicyName=policy)
                 for policy in iam.list_user_policies(**name)["PolicyNames"]
             ],
             [each["AccessKeyId"] for each in iam.list_access_keys(**name)["AccessKeyMetadata"]],
         ]
     for policy in iam.list_policies(Scope="Local")["Policies"]:
         version = {"PolicyArn": policy["Arn"], "VersionId": policy["DefaultVersionId"]}
-        held[f"policy {policy['PolicyName']}"] = ask(iam.get_policy_version, **version)
+        held[f"policy {policy['PolicyName']}"] = outcome(iam.get_policy_version, **version)
     held["roles"] = [role["RoleName"] for role in iam.list_roles()["Roles"]]
     return plain(held)
 
 
-def plain(held: Holdings) -> Holdings:
+def plain(held: Snapshot) -> Snapshot:
     """Converts a snapshot to plain JSON values."""
 
     def text(value: object) -> str:
@@ -120,7 +120,7 @@ def plain(held: Holdings) -> Holdings:
     return dict(json.loads(json.dumps(held, default=text)))
 
 
-def differences(then: Holdings, now: Holdings) -> list[str]:
+def differences(then: Snapshot, now: Snapshot) -> list[str]:
     """Returns the entries that were added, removed or changed. A response may gain fields, as in later releases."""
     appeared = [f"{name}: was not there" for name in now.keys() - then.keys()]
     return sorted(appeared) + list(_changes(then, now, ""))

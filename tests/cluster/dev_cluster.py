@@ -44,7 +44,7 @@ def free_base_port(nodes: int) -> int:
     raise AssertionError("no free ports")
 
 
-class DevWorld:
+class DevCluster:
     """Nodes are numbered from 1. `nodes` are those of one pool; `up` starts the first pool only."""
 
     def __init__(

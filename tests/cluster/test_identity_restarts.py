@@ -18,15 +18,15 @@ from botocore.exceptions import ClientError
 from node.cli.client import AdminClient, ClientConfig, console_of
 from node.config.options import Secret
 
-from .dev_world import CREDENTIALS, DevWorld
+from .dev_cluster import CREDENTIALS, DevCluster
 
 pytestmark = pytest.mark.timeout(400)
 OLD, NEW = CREDENTIALS.cluster_secret, "another-secret-of-this-test-cluster"
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[DevWorld]:
-    world = DevWorld(nodes=3, drives=2)
+def world() -> Iterator[DevCluster]:
+    world = DevCluster(nodes=3, drives=2)
     try:
         world.up()
         yield world
@@ -35,7 +35,7 @@ def world() -> Iterator[DevWorld]:
 
 
 @pytest.fixture(scope="module")
-def key(world: DevWorld) -> tuple[str, str]:
+def key(world: DevCluster) -> tuple[str, str]:
     admin = AdminClient(
         ClientConfig(
             s3=world.s3_url(1),
@@ -51,7 +51,7 @@ def key(world: DevWorld) -> tuple[str, str]:
     return made["access_key"], made["secret_key"]
 
 
-def listing(world: DevWorld, node: int, key: tuple[str, str]) -> str:
+def listing(world: DevCluster, node: int, key: tuple[str, str]) -> str:
     """Calls ListBuckets with this key. Returns the error code, or "" on success."""
     config = Config(retries={"total_max_attempts": 1}, connect_timeout=5, read_timeout=30)
     client: Any = boto3.client(
@@ -69,7 +69,7 @@ def listing(world: DevWorld, node: int, key: tuple[str, str]) -> str:
     return ""
 
 
-def health(world: DevWorld, node: int) -> dict[str, Any]:
+def health(world: DevCluster, node: int) -> dict[str, Any]:
     try:
         with urllib.request.urlopen(f"{world.s3_url(node)}/health/ready", timeout=5) as answer:
             return dict(json.load(answer))
@@ -79,7 +79,7 @@ def health(world: DevWorld, node: int) -> dict[str, Any]:
         return {"reasons": ["no answer"], "nodes": {"alive": 0}}
 
 
-def copies(world: DevWorld, node: int) -> list[bytes]:
+def copies(world: DevCluster, node: int) -> list[bytes]:
     return [
         path.read_bytes()
         for drive in (1, 2)
@@ -94,7 +94,7 @@ def _knows_all_but_the_drives(reasons: list[str]) -> bool:
 
 
 def test_no_secret_is_in_process_lists_logs_or_metrics(
-    world: DevWorld, key: tuple[str, str]
+    world: DevCluster, key: tuple[str, str]
 ) -> None:
     assert listing(world, 1, key) == ""
     assert listing(world, 2, (key[0], key[1][::-1])) == "SignatureDoesNotMatch"
@@ -107,7 +107,7 @@ def test_no_secret_is_in_process_lists_logs_or_metrics(
     assert not [place for place, text in told.items() if any(each in text for each in secrets)]
 
 
-def test_a_lone_node_knows_its_users(world: DevWorld, key: tuple[str, str]) -> None:
+def test_a_lone_node_knows_its_users(world: DevCluster, key: tuple[str, str]) -> None:
     assert listing(world, 2, key) == ""
     # The six copies are identical once the last change has reached every drive.
     world.until(
@@ -136,7 +136,7 @@ def test_a_lone_node_knows_its_users(world: DevWorld, key: tuple[str, str]) -> N
     assert listing(world, 2, key) == ""
 
 
-def _restart_each(world: DevWorld, key: tuple[str, str], **settings: str) -> None:
+def _restart_each(world: DevCluster, key: tuple[str, str], **settings: str) -> None:
     """Restarts the nodes in turn. After each restart, all nodes must be online and accept the user."""
     world.settings = settings
     for node in world.numbers:
@@ -152,7 +152,7 @@ def _restart_each(world: DevWorld, key: tuple[str, str], **settings: str) -> Non
 
 
 def test_a_new_secret_takes_one_pass_and_one_more_to_forget_the_old(
-    world: DevWorld, key: tuple[str, str]
+    world: DevCluster, key: tuple[str, str]
 ) -> None:
     new = {"HOLDFAST_CLUSTER_SECRET": NEW}
     _restart_each(world, key, **new, HOLDFAST_CLUSTER_SECRET_PREVIOUS=OLD)

@@ -17,7 +17,7 @@ import pytest
 
 from chaos.observer import samples
 
-from .dev_world import CREDENTIALS, ROOT, DevWorld
+from .dev_cluster import CREDENTIALS, ROOT, DevCluster
 from .report import REPORT
 
 SECONDS = float(os.environ.get("FULL_LOAD_S", "3600"))
@@ -30,8 +30,8 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(SECONDS + 600)]
 
 
 @pytest.fixture
-def world() -> Iterator[DevWorld]:
-    world = DevWorld()
+def world() -> Iterator[DevCluster]:
+    world = DevCluster()
     try:
         world.up()
         yield world
@@ -39,7 +39,7 @@ def world() -> Iterator[DevWorld]:
         world.down()
 
 
-def losses(world: DevWorld, *nodes: int) -> Counter[str]:
+def losses(world: DevCluster, *nodes: int) -> Counter[str]:
     """Returns how often these nodes declared each peer offline."""
     found: Counter[str] = Counter()
     for node in nodes:
@@ -48,7 +48,7 @@ def losses(world: DevWorld, *nodes: int) -> Counter[str]:
     return found
 
 
-def test_nobody_is_taken_for_dead_under_full_load(world: DevWorld) -> None:
+def test_nobody_is_taken_for_dead_under_full_load(world: DevCluster) -> None:
     world.client().create_bucket(Bucket="s3load")
     before = losses(world, *world.numbers)
     assert len(before) == 12  # four nodes with three peers each
