@@ -510,12 +510,16 @@ class ClusterWorld:
         self.nodes: dict[str, FakeNode] = {}
 
     # ---- life ------------------------------------------------------------------------------------
-    async def __aenter__(self) -> ClusterWorld:
+    def start(self) -> None:
+        """Starts all nodes without waiting for their lock servers."""
         asyncio.get_running_loop().set_task_factory(_task_factory)
         for name in self.names:
             self.nodes[name] = self._new_life(name)
         for name in self.names:
             self.in_life(self.nodes[name].life, self.nodes[name].start)
+
+    async def __aenter__(self) -> ClusterWorld:
+        self.start()
         await self.until(lambda: all(not n.engine.locks.table.recovering for n in self.up()))
         return self
 

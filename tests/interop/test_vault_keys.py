@@ -22,7 +22,7 @@ from node.limits import (
 from node.observe.metrics import Metrics
 from node.runtime.http import HttpClient, trust_store
 from node.runtime.system import SystemClock, SystemRng, ThreadCpu
-from tests.fakes.memory_store import PlainRing
+from tests.fakes.key_ring import PlainRing
 from tests.servers.process import until
 from tests.servers.vault import POLICY, Vault
 

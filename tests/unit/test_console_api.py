@@ -458,7 +458,7 @@ async def test_buckets_and_objects(console: Console) -> None:
     for each in (key, "empty"):
         assert (await client.delete(url, params={"key": each})).status_code == 204
     assert (await client.delete("/api/buckets/photos")).status_code == 204
-    assert all(reading.closed for reading in console.store.readings)
+    assert all(reading.closed for reading in console.store.readers)
 
 
 async def test_what_a_user_may_not_is_refused(console: Console) -> None:
@@ -738,9 +738,9 @@ async def test_a_resync_is_begun_and_followed(console: Console) -> None:
     path = f"{ADMIN_V1}/replication/photos"
     answer = await console.signed("GET", path)
     assert answer.json()["destinations"][0]["waiting"] == 3
-    await console.store.create_bucket("photos", "root", deadline=0.0)
+    await console.store.create_bucket("photos", "root", deadline=1e9)
     answer = await console.signed("POST", f"{path}/resync")
-    assert answer.status_code == 200 and console.store.resyncs == ["photos"]
+    assert answer.status_code == 200 and console.store.calls["resync"] == 1
 
 
 async def test_keys_are_listed_with_their_last_use(console: Console) -> None:

@@ -65,7 +65,7 @@ async def test_conditions_count(
 
 async def tagged(console: Console, tags: dict[str, str]) -> None:
     await console.store.revise(
-        "photos", "a", lambda old: records.replace(old, tags=tags), deadline=0
+        "photos", "a", lambda old: records.replace(old, tags=tags), deadline=1e9
     )
 
 
@@ -87,12 +87,12 @@ async def test_an_upload_belongs_to_the_buckets_owner(console: Console) -> None:
     assert (await client.put(OBJECT, content=b"new", headers={"content-type": "a/b"})).json() == {
         "key": "a", "size": 3, "etag": "22af645d1859cb5ca6da0c484f1f37ea",
     }  # fmt: skip
-    record = await console.store.head("photos", "a", deadline=0)
+    record = await console.store.head("photos", "a", deadline=1e9)
     assert (record.owner, record.headers["content-type"]) == ("root", "a/b")
     controls = "<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></OwnershipControls>"
     await configure(console, ownershipControls=controls)
     assert (await client.put(OBJECT, content=b"newer")).status_code == 201
-    record = await console.store.head("photos", "a", deadline=0)
+    record = await console.store.head("photos", "a", deadline=1e9)
     assert owner_shown(record.owner) == "ann"
 
 
@@ -113,7 +113,7 @@ async def test_the_page_of_buckets_says_what_list_buckets_would(console: Console
     (listed, _) = (await maker.get("/api/buckets")).json()["buckets"]
     assert made["owner"] == listed["owner"] == "bob"
     users = (await console.signed("GET", "/admin/v1/users")).json()["users"]
-    owner_id = canonical_id((await console.store.head_bucket("his", deadline=0)).owner)
+    owner_id = canonical_id((await console.store.head_bucket("his", deadline=1e9)).owner)
     assert [user["name"] for user in users if user["canonical_id"] == owner_id] == ["bob"]
 
 

@@ -59,11 +59,11 @@ async def test_a_download_that_breaks_is_never_taken_for_whole() -> None:
         assert (answer.status_code, answer.json()["code"]) == (503, "ServiceUnavailable")
         console.store.break_after = None
         assert (await client.get(URL)).content == DATA
-        assert all(reading.closed for reading in console.store.readings)
+        assert all(reading.closed for reading in console.store.readers)
 
 
 async def test_a_refused_upload_leaves_nothing_and_the_next_one_works() -> None:
     async with listening() as (console, client):
         answer = await client.put(URL, content=DATA, headers={"X-CSRF-Token": "wrong"})
-        assert answer.status_code == 403 and console.store.bodies_read == 0
+        assert answer.status_code == 403 and console.store.calls["put"] == 0
         assert (await client.put(URL, content=b"small")).status_code == 201

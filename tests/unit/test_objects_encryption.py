@@ -16,7 +16,7 @@ from node.protocol import record as records
 from node.shards.bodies import BytesBody
 from node.shards.reader import MemoryReading
 from tests.fakes.cluster_world import ClusterWorld, simulate
-from tests.fakes.memory_store import PlainRing
+from tests.fakes.key_ring import PlainRing
 from tests.fakes.virtual_time import SeededRng
 from tests.unit.test_objects_everyday import content
 from tests.unit.test_objects_moving import SHAPE, move

@@ -31,10 +31,11 @@ from tests.fakes.s3_world import (
     ROOT,
     ROOT_SECRET,
     FakeHealth,
-    FakeIdentity,
     FakeMetrics,
     FakeSettings,
+    root_identity,
 )
+from tests.unit import identity_world
 from tests.unit.test_objects_everyday import content
 
 TO_COPY = (
@@ -82,9 +83,10 @@ class Mirrored(AnnouncingWorld):
             return fault
         node = self.up()[-1]
         if node not in self.apps:
+            identity = root_identity(identity_world.World(nodes=1))
             self.apps[node] = create_app(
                 lambda node=node: node.objects,
-                lambda: FakeIdentity(now_s=self.clock.now),  # type: ignore[arg-type]
+                lambda: identity,
                 FakeMetrics(),
                 self.clock,
                 node.rng,

@@ -10,8 +10,8 @@ from node.errors import CodedError
 from node.model.checksums import ALGORITHMS
 from node.model.objects import NewObject
 from node.shards.bodies import BytesBody
+from tests.fakes.checksums import checksum
 from tests.fakes.cluster_world import ClusterWorld
-from tests.fakes.memory_store import checksum
 from tests.fakes.virtual_time import run_virtual
 
 DATA = b"123456789"

@@ -5,25 +5,27 @@ from __future__ import annotations
 import socket
 from collections.abc import Iterator
 from hashlib import sha256
+from typing import Any
 
 import pytest
 
 from node import limits
 from node.http.body_reader import DirectBodyReader
-from node.model.objects import Body, BodyResult
-from tests.fakes.memory_store import MemoryStore
+from node.model.objects import Body
+from node.shards.bodies import BytesBody
+from tests.fakes.local_store import LocalStore
 from tests.fakes.s3_world import World, listening
 from tests.unit.test_s3_wire import Answer, Wire, read_answer
 
 ROW = 100_003  # rows of an odd length: a chunk from before fits none
 
 
-class RowStore(MemoryStore):
-    """Takes bodies row by row, as stripes do; `give_up_after` bytes it fails."""
+class RowStore(LocalStore):
+    """Reads bodies in rows of an odd length, and fails after `give_up_after` bytes."""
 
     give_up_after: int | None = None
 
-    async def _read(self, body: Body) -> tuple[bytes, BodyResult]:
+    async def put(self, bucket: str, key: str, body: Body, *more: Any, **options: Any) -> Any:
         data = bytearray(body.size)
         with memoryview(data) as view:
             for start in range(0, body.size, ROW):
@@ -32,7 +34,8 @@ class RowStore(MemoryStore):
                 row = view[start : start + ROW]
                 await body.readinto(row)
                 body.digest(row)
-        return bytes(data), await body.finish()
+        await body.finish()
+        return await self.real.put(bucket, key, BytesBody(bytes(data)), *more, **options)
 
 
 @pytest.fixture
@@ -52,7 +55,8 @@ def opened(monkeypatch: pytest.MonkeyPatch) -> list[DirectBodyReader]:
 
 @pytest.fixture
 def wire(opened: list[DirectBodyReader]) -> Iterator[Wire]:
-    world = World(store=RowStore)
+    world = World()
+    world.store = RowStore(world.clock, world.identity)
     with listening(world):
         found = Wire(world)
         found.ask("PUT", "/bucket")
@@ -67,7 +71,7 @@ def head(wire: Wire, method: str, target: str, size: int = 0, **headers: str) ->
 
 
 def stored(wire: Wire, key: str) -> bytes:
-    return bytes(wire.world.store.held("bucket").objects[key].data)
+    return wire.ask("GET", f"/bucket/{key}").body
 
 
 def data_of(size: int) -> bytes:

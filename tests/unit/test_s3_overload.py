@@ -211,7 +211,7 @@ async def _serve_and_stop(grace_s: float, let_go: bool) -> tuple[bytes, float]:
     server = HttpServer(world.app, "127.0.0.1", 0, refusal=refusal)
     await server.start()
     world.port = server.port
-    await world.store.create_bucket("bucket", "root", deadline=0)
+    await world.store.create_bucket("bucket", "root", deadline=world.deadline())
     lines = "".join(f"{n}: {v}\r\n" for n, v in Wire(world).signed("HEAD", "/bucket/k"))
     reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
     writer.write(f"HEAD /bucket/k HTTP/1.1\r\n{lines}\r\n".encode())

@@ -40,7 +40,6 @@ def wire(shared: World) -> Iterator[Wire]:
     yield found
     shared.store.failure = None
     shared.store.break_after = None
-    shared.identity.failure = None
 
 
 class Answer:
@@ -293,7 +292,7 @@ def test_continue_is_answered_only_when_the_upload_is_wanted(wire: Wire) -> None
         assert read_answer(connection).status == 100
         connection.sendall(b"hello")
         assert read_answer(connection).status == 200
-    before = wire.world.store.bodies_read
+    before = wire.world.store.calls["put"]
     for lines, code in (
         ([("host", "h")], "AccessDenied"),
         (wire.signed("PUT", "/bucket/other"), "SignatureDoesNotMatch"),
@@ -304,7 +303,7 @@ def test_continue_is_answered_only_when_the_upload_is_wanted(wire: Wire) -> None
             assert (answer.status, answer.code) == (403, code)
             assert answer.headers["connection"] == "close"
             assert connection.recv(10) == b""  # nothing waits for a body that will not come
-    assert wire.world.store.bodies_read == before
+    assert wire.world.store.calls["put"] == before
 
 
 # ---- documents ------------------------------------------------------------------------------------------
@@ -534,7 +533,7 @@ def test_a_client_that_takes_nothing_is_cut_off(monkeypatch: pytest.MonkeyPatch)
             connection.sendall(f"GET /bucket/big HTTP/1.1\r\n{lines}\r\n".encode())
             wait_for(
                 "its reading is closed",
-                lambda: world.store.readings and world.store.readings[-1].closed,
+                lambda: world.store.readers and world.store.readers[-1].closed,
                 10,
             )
             taken = 0
@@ -561,7 +560,7 @@ def test_a_download_that_breaks_is_never_ended_cleanly(wire: Wire) -> None:
                 assert taken < size
                 raise ConnectionError("ended short")
             taken += len(got)
-    assert wire.world.store.readings[-1].closed
+    assert wire.world.store.readers[-1].closed
     wire.world.store.break_after = 0  # before the first byte it is an honest error
     answer = wire.ask("GET", "/bucket/breaks")
     assert (answer.status, answer.code) == (503, "ServiceUnavailable")
