@@ -1,5 +1,5 @@
-"""Faults for a cluster that is seen from outside only, and what holds it to its promises meanwhile.
+"""Injects faults into a test cluster and checks its guarantees, using only the cluster's public interfaces.
 
-`lab` and `world` start clusters that can lose power; `ledger` and `upload` are clients that remember what was
-acknowledged; `observer` asks the nodes. The cluster tests are built on the same parts.
+`environments` and `lab` start clusters, `injector` applies faults, `ledger` and `upload` are clients that verify
+acknowledged writes, and `observer` reads health and metrics. The cluster tests and benchmarks use the same modules.
 """

@@ -1,4 +1,4 @@
-"""A cluster that can lose power, with an observer and the clients that hold it to what it acknowledged."""
+"""Drives a test cluster: starts verifying clients and waits until the cluster is healthy."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from chaos.observer import CLOSED, Observer, samples, wait_for
 from chaos.wire import WireError
 from chaos.world import ROOT, ClusterEnvironment, root_s3
 
-START_S = 90.0  # generous: the machine is shared
+START_S = 90.0  # allows for a busy machine
 REPAIR_S = 180.0
 BUCKET = "ledger"
 
 
 class Cluster:
-    """The world, an observer, and the clients that remember."""
+    """A cluster environment together with its observer and its verifying clients."""
 
     def __init__(self, world: ClusterEnvironment, tmp: Path) -> None:
         self.world, self.observer, self.tmp = world, Observer(world), tmp
@@ -37,7 +37,7 @@ class Cluster:
         return ",".join("{}:{}".format(*self.world.s3(n)) for n in nodes)
 
     def program(self, module: str, *argv: str) -> subprocess.Popen[str]:
-        """One of our client programs, where clients live."""
+        """Starts `python -m chaos.<module>` on the clients' network."""
         return self.world.client(
             [sys.executable, "-P", "-m", f"chaos.{module}", *argv],
             cwd=ROOT,
@@ -58,7 +58,7 @@ class Cluster:
         return self.program("ledger", verb, *common, "--prefix", f"{journal}/", *argv)
 
     def wait_for_writes(self, nodes: list[int], writes: int = 50) -> None:
-        """Until these nodes have acknowledged so many more."""
+        """Waits until `nodes` have acknowledged `writes` more writes."""
 
         def written() -> float:
             counts = (
@@ -71,13 +71,13 @@ class Cluster:
         wait_for(f"{writes} more writes", lambda: written() >= wanted, START_S, 0.3)
 
     def verify(self, nodes: list[int], journal: str) -> None:
-        """Every acknowledged write of a journal is readable through these nodes, bit-exact."""
+        """Asserts that every acknowledged write in the journal reads back unchanged through `nodes`."""
         back = self.ledger("verify", nodes, journal, "--conns", "6", "--timeout", "30")
         assert back["keys"] > 0
         assert back["wrong"] == [] and back["failures"] == [], back
 
     def put(self, node: int, key: str, version: int, size: int = 4096) -> int:
-        """Write one value; the status (0: no answer)."""
+        """Writes one value and returns the HTTP status, or 0 if there was no response."""
         with root_s3(self.world, node) as s3:
             try:
                 path = f"/{BUCKET}/{key}"
@@ -100,11 +100,11 @@ class Cluster:
         for node, since in self.missing_since.items():
             if now - since > 5.0:  # a process that was just started may not be visible yet
                 said = self.world.log_path(node).read_text(errors="replace")[-3000:]
-                raise LabError(f"the server of node {node} ended; it said:\n{said}")
+                raise LabError(f"the server of node {node} exited; its log ends with:\n{said}")
         return all(self.observer.healthy(n) for n in self.world.nodes)
 
     def locks_are_redundant(self) -> bool:
-        """A node that has just started takes writes some seconds before its lock server counts."""
+        """Returns whether all lock servers are in service. A restarted node accepts writes a few seconds earlier."""
         try:
             said = [
                 self.observer.s3_get(n, "/health/cluster?maintenance=true")
@@ -121,10 +121,10 @@ class Cluster:
         return all(depth == 0 for depth in depths)
 
     def repair_finished(self) -> bool:
-        """No shard is missing. The queues may keep notes of what is done already for some seconds more."""
+        """Returns whether no shard is missing. Repair queues may hold finished items for a few more seconds."""
         try:
             return self.repaired() or self.fully_redundant()
-        except OSError:  # no answer, or another than the one needed
+        except OSError:  # no response, or an unexpected one
             return False
 
     def breakers_everywhere(self, peer: int, state: int) -> bool:
@@ -132,25 +132,25 @@ class Cluster:
         return all(self.observer.all_breakers(n, peer, state) for n in others)
 
     def wait_until_healthy(self) -> None:
-        """Every node powered and taking writes, every breaker closed, every shard in its place."""
+        """Powers on every node and waits until all accept writes, all breakers are closed and repair has finished."""
         for node in self.world.nodes:
             if not self.world.powered(node):
                 self.world.poweron(node)
-        wait_for("all nodes take writes", self.ready, START_S)
-        wait_for("every lock server grants", self.locks_are_redundant, START_S)
+        wait_for("all nodes accept writes", self.ready, START_S)
+        wait_for("all lock servers are in service", self.locks_are_redundant, START_S)
         for peer in self.world.nodes:
             closed = partial(self.breakers_everywhere, peer, CLOSED)
             wait_for(f"breakers of node {peer} are closed", closed, 30)
-        wait_for("nothing waits for repair", self.repair_finished, REPAIR_S, step_s=0.5)
+        wait_for("repair has finished", self.repair_finished, REPAIR_S, step_s=0.5)
 
     def fully_redundant(self) -> bool:
-        """Every object has a shard on every drive of its set."""
+        """Runs a redundancy scan and returns whether every object has a shard on every drive of its set."""
         count = self.observer.census(self.powered_nodes()[0])
         return bool(count["complete"] and count["whole"]) and count["objects"] > 0
 
 
 def finish(process: subprocess.Popen[str], timeout_s: float = 120.0, stop_line: str = "") -> Any:
-    """Wait for a client program and parse its last line; `stop_line` ends a running ledger."""
+    """Waits for a client program and returns its last line as JSON. `stop_line` stops a running ledger."""
     assert process.stdout is not None and process.stdin is not None
     if stop_line:
         process.stdin.write(f"{stop_line}\n")
@@ -161,12 +161,12 @@ def finish(process: subprocess.Popen[str], timeout_s: float = 120.0, stop_line: 
         lines = process.stdout.read().splitlines()
     finally:
         timer.cancel()
-    assert process.wait() == 0 and lines, f"the client ended with {process.returncode}"
+    assert process.wait() == 0 and lines, f"the client exited with code {process.returncode}"
     return json.loads(lines[-1])
 
 
 def keep_logs(world: ClusterEnvironment) -> None:
-    """Server logs of the last run, to be read after a failure."""
+    """Copies the nodes' logs to test-results/logs for inspection after a failure."""
     folder = ROOT / "test-results" / "logs"
     folder.mkdir(parents=True, exist_ok=True)
     for node in world.nodes:

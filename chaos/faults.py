@@ -1,4 +1,4 @@
-"""The faults that a scenario may name."""
+"""Defines the fault types that a scenario can use."""
 
 from __future__ import annotations
 
@@ -27,22 +27,22 @@ class Kind(enum.StrEnum):
 
 
 FAULTS: dict[Kind, str] = {
-    Kind.POWER_OFF: "a silent cut: no FIN, no RST; the laboratory loses page caches as well",
-    Kind.KILL: "SIGKILL: the kernel tells every peer",
-    Kind.KILL_WORKER: "SIGKILL of one of the processes that serve a node's clients, any of them",
-    Kind.FREEZE: "the processes stop; their kernel goes on accepting connections",
-    Kind.FREEZE_HOST: "the processes stop, and the kernel is silent too",
-    Kind.UNPLUG: "the cable is out; the processes run on",
-    Kind.MUTE: "a one-way cut: the node hears its peers, and they do not hear it",
-    Kind.SLOW_LINK: "delay_ms more each way, and loss_percent of all frames lost",
-    Kind.DRIVE_STOP: "the process that serves a drive stops",
-    Kind.DRIVE_HANG: "the device does not answer: its process waits in the kernel",
-    Kind.DRIVE_FAIL: "every block request ends with an I/O error",
+    Kind.POWER_OFF: "power loss without FIN or RST; the laboratory also drops the page cache",
+    Kind.KILL: "SIGKILL; peers see their connections close",
+    Kind.KILL_WORKER: "SIGKILL of one randomly chosen worker process",
+    Kind.FREEZE: "the processes are paused; the kernel still accepts connections",
+    Kind.FREEZE_HOST: "the processes are paused and the kernel stops responding",
+    Kind.UNPLUG: "the network cable is disconnected; the processes keep running",
+    Kind.MUTE: "one-way partition: the node receives packets, but its own are dropped",
+    Kind.SLOW_LINK: "adds delay_ms in each direction and drops loss_percent of all frames",
+    Kind.DRIVE_STOP: "the drive process is paused",
+    Kind.DRIVE_HANG: "the device hangs and its process blocks in the kernel",
+    Kind.DRIVE_FAIL: "every block request fails with an I/O error",
     Kind.DRIVE_SLOW: "every block request takes delay_ms longer",
-    Kind.DRIVE_FULL: "4 MiB are left on the drive",
+    Kind.DRIVE_FULL: "the drive has only 4 MiB free",
     Kind.DRIVE_READONLY: "the file system becomes read-only",
-    Kind.DRIVE_REPLACE: "a new empty drive stands in its place; it stays",
-    Kind.DRIVE_OLDER: "at its end the drive is put back as it was at its beginning; the node is killed for both",
+    Kind.DRIVE_REPLACE: "the drive is permanently replaced with an empty one",
+    Kind.DRIVE_OLDER: "the drive is copied at the start and rolled back at the end; the node is killed both times",
 }
 DRIVE_FAULTS = frozenset(kind for kind in Kind if kind.startswith("drive-"))
 UNREACHABLE_FAULTS = frozenset(
@@ -52,7 +52,7 @@ NODE_FAULTS = UNREACHABLE_FAULTS | {Kind.SLOW_LINK, Kind.DRIVE_OLDER}
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """`at`: seconds after the load began; `seconds`: how long, None until the load has ended."""
+    """One scheduled fault. It begins `at` seconds into the load and lasts `seconds` (None: until the load ends)."""
 
     kind: Kind
     nodes: tuple[int, ...]

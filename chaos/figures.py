@@ -1,4 +1,4 @@
-"""What a run is judged by: every figure with its meaning, and how they follow from what the clients kept."""
+"""Defines the measurements of a scenario run and computes them from the clients' operation records."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from typing import Any, NamedTuple
 
 from chaos.ledger import longest_gap, percentile
 
-SETTLED_S = 3.0  # after this a fault is known, and costs no more than a healthy p99 or two
+# After this time the cluster has detected a fault, and latency should be near normal.
+SETTLED_S = 3.0
 
 
 class Measurement(NamedTuple):
@@ -20,25 +21,25 @@ MEASUREMENTS: dict[str, Measurement] = {
     "failed": Measurement("failed requests", ""),
     "failed_reads": Measurement("failed reads", ""),
     "stall_s": Measurement("longest request"),
-    "gap_s": Measurement("longest time without a success"),
-    "settled_s": Measurement(
-        f"longest request begun later than {SETTLED_S:.0f} s after a fault began"
-    ),
-    "refusal_s": Measurement(
-        "slowest refusal of a request begun later than 3 s after a fault began"
-    ),
+    "gap_s": Measurement("longest time without a successful request"),
+    "settled_s": Measurement(f"longest request started more than {SETTLED_S:.0f} s into a fault"),
+    "refusal_s": Measurement("slowest rejection of a request started more than 3 s into a fault"),
     "p99_before_ms": Measurement("p99 before the first fault", "ms"),
-    "p99_during_ms": Measurement(f"p99 later than {SETTLED_S:.0f} s after a fault began", "ms"),
-    "detected_s": Measurement("last breaker of the survivors open after"),
-    "console_s": Measurement("slowest console answer of the survivors"),
-    "login_s": Measurement("slowest login at the survivors"),
-    "upload_s": Measurement("upload took"),
+    "p99_during_ms": Measurement(f"p99 more than {SETTLED_S:.0f} s into a fault", "ms"),
+    "detected_s": Measurement("time until all surviving nodes have opened their circuit breakers"),
+    "console_s": Measurement("slowest console response on a surviving node"),
+    "login_s": Measurement("slowest login on a surviving node"),
+    "upload_s": Measurement("upload duration"),
     "upload_gap_s": Measurement("longest gap in the upload's progress"),
-    "back_s": Measurement("all nodes take writes, all breakers closed, after the last fault's end"),
-    "repaired_s": Measurement("every object has all its shards, after load and faults"),
-    "lost": Measurement("acknowledged writes lost, or wrong answers", ""),
+    "back_s": Measurement(
+        "time from the end of the last fault until all nodes accept writes and all breakers are closed"
+    ),
+    "repaired_s": Measurement(
+        "time from the end of load and faults until every object is fully redundant"
+    ),
+    "lost": Measurement("lost acknowledged writes and incorrect reads", ""),
 }
-MANDATORY_LIMITS = {"lost": 0.0}  # limits that no scenario can lift
+MANDATORY_LIMITS = {"lost": 0.0}  # apply to every scenario
 
 Operation = Sequence[Any]  # (start, end, kind, succeeded)
 
@@ -46,7 +47,7 @@ Operation = Sequence[Any]  # (start, end, kind, succeeded)
 def measure_operations(
     operations: Sequence[Operation], begin: float, end: float, faults: Sequence[tuple[float, float]]
 ) -> dict[str, float]:
-    """Figures of a load between `begin` and `end`, with the spans of its faults; all in monotonic seconds."""
+    """Returns the measurements of a load from `begin` to `end`. `faults` holds (start, end) in monotonic seconds."""
     good = [op for op in operations if op[3]]
     bad = [op for op in operations if not op[3]]
     known = [op for op in operations if any(a + SETTLED_S < op[0] < b for a, b in faults)]

@@ -34,18 +34,18 @@ from typing import Any
 from chaos.wire import S3, Credentials, Response, WireError, endpoint
 
 ABSENT = 0
-MAX_LISTED_FAILURES = 40  # failures listed in full
+MAX_LISTED_FAILURES = 40
 
 
 def value(key: str, version: int, size: int) -> bytes:
-    """The one right body of a version: names itself, not periodic, `size` bytes at most +64."""
+    """Returns the expected body of a version: a header with key, version and size, then `size` pseudorandom bytes."""
     head = f"{key} {version} {size}\n".encode()
     return head + random.Random(head).randbytes(size)
 
 
 @dataclass(slots=True, kw_only=True)
 class KeyState:
-    """One key and the versions a read of it may return."""
+    """One key and the versions that a read of it may return."""
 
     key: str
     size: int
@@ -62,7 +62,7 @@ class KeyState:
         self.possible.add(version)
 
     def saw(self, version: int) -> bool:
-        """Whether a read may return this version now; narrows what later reads may return."""
+        """Records a read of `version` and returns whether it was allowed. Narrows what later reads may return."""
         if version not in self.possible:
             return False
         self.unknown.discard(version)
@@ -70,7 +70,7 @@ class KeyState:
         return True
 
     def check_read(self, status: int, body: bytes) -> str | None:
-        """What is wrong with an answer to a read; None when nothing is."""
+        """Returns a description of the error in a read's response, or None if the response is correct."""
         if status == 404:
             return None if self.saw(ABSENT) else f"missing, expected {sorted(self.possible)}"
         try:
@@ -96,7 +96,7 @@ class Operation:
 
 
 class Worker(threading.Thread):
-    """One connection, one request at a time, paced; records every operation."""
+    """A thread that sends one request at a time at a fixed rate and records every operation."""
 
     def __init__(self, args: argparse.Namespace, number: int, stop: threading.Event) -> None:
         super().__init__(daemon=True)
@@ -136,7 +136,9 @@ class Worker(threading.Thread):
     def _call(
         self, kind: str, method: str, slot: KeyState, body: bytes, ok: set[int]
     ) -> tuple[Response | None, int]:
-        """One operation: its good answer or None, and how many attempts at how many endpoints it took."""
+        """Performs one operation, with failover. Returns its response (None if it failed) and the number of
+        attempts.
+        """
         start, failure, tries = time.monotonic(), "", 0
         while tries < len(self.clients):
             tries += 1
@@ -150,7 +152,7 @@ class Worker(threading.Thread):
                 failure = f"{answer.status} {answer.body[:200].decode(errors='replace')}"
             except WireError as error:
                 failure = str(error)
-            self.clients.append(self.clients.pop(0))  # and stay at the next one
+            self.clients.append(self.clients.pop(0))  # later requests also use the next endpoint
         self.done.append(Operation(start=start, end=time.monotonic(), kind=kind, failure=failure))
         return None, tries
 
@@ -174,7 +176,7 @@ class Worker(threading.Thread):
 
 
 def longest_gap(times: list[float], begin: float, end: float) -> tuple[float, float]:
-    """Longest pause between successes, the ends of the run included: (seconds, when it began)."""
+    """Returns the length and start of the longest interval without a success between `begin` and `end`."""
     points = [begin, *sorted(times), end]
     pairs = itertools.pairwise(points)
     return max(((b - a, a) for a, b in pairs), default=(0.0, begin))
@@ -185,7 +187,7 @@ def percentile(values: list[float], part: float) -> float:
 
 
 def summarize_second(done: list[Operation], second: int) -> dict[str, Any]:
-    """One row of a run: what ended within this second of it."""
+    """Returns the counts and p99 latency of the operations that ended in one second."""
     took = sorted(op.end - op.start for op in done if op.failure is None)
     return {
         "s": second,
@@ -196,7 +198,7 @@ def summarize_second(done: list[Operation], second: int) -> dict[str, Any]:
 
 
 def summary(done: list[Operation], begin: float, end: float) -> dict[str, Any]:
-    """Counts, gaps and stalls of a run, in seconds, and a row per second of it."""
+    """Returns the counts, latencies, gaps and per-second rows of a run."""
     good = [op for op in done if op.failure is None]
     bad = [op for op in done if op.failure is not None]
     latencies = sorted(op.end - op.start for op in good)
@@ -265,7 +267,7 @@ def write(args: argparse.Namespace) -> dict[str, Any]:
 
 
 def verify(args: argparse.Namespace) -> dict[str, Any]:
-    """Read every slot back through the endpoints in turn, and list what is not as it must be."""
+    """Reads every key back, spread over the endpoints, and reports incorrect and failed reads."""
     rows = json.loads(Path(args.journal).read_text())
     endpoints = [endpoint(text) for text in args.endpoints.split(",")]
     wrong: list[str] = []
@@ -291,7 +293,7 @@ def verify(args: argparse.Namespace) -> dict[str, Any]:
                 with mutex:
                     narrowed.append(slot)
                     wrong.extend([f"{key}: {complaint}"] if complaint else [])
-                    failed.extend([f"{key} by {address[0]}: {failure}"] if failure else [])
+                    failed.extend([f"{key} through {address[0]}: {failure}"] if failure else [])
 
     numbered = list(enumerate(rows))
     threads = []
@@ -318,21 +320,31 @@ def parser() -> argparse.ArgumentParser:
     top.formatter_class = argparse.RawDescriptionHelpFormatter
     top.add_argument("verb", choices=["write", "verify"])
     top.add_argument("--endpoints", required=True, help="host:port, separated by commas")
-    top.add_argument("--journal", required=True, help="file that carries the ledger over")
+    top.add_argument(
+        "--journal", required=True, help="file that passes the expected values from write to verify"
+    )
     top.add_argument("--bucket", default="ledger")
     top.add_argument("--prefix", default="led/")
     top.add_argument("--conns", type=int, default=16)
-    top.add_argument("--rate", type=float, default=0, help="operations a second in all (0: free)")
+    top.add_argument(
+        "--rate", type=float, default=0, help="total operations per second (0: unlimited)"
+    )
     top.add_argument("--seconds", type=float, default=20)
     top.add_argument("--slots", type=int, default=8, help="keys per connection")
     top.add_argument("--small", type=int, default=4096)
     top.add_argument("--large", type=int, default=1 << 20)
-    top.add_argument("--large-every", type=int, default=8, help="each n-th slot (0: none)")
-    top.add_argument("--reads", type=float, default=0.5, help="share of reads")
+    top.add_argument(
+        "--large-every", type=int, default=8, help="make every n-th key large (0: none)"
+    )
+    top.add_argument(
+        "--reads", type=float, default=0.5, help="fraction of operations that are reads"
+    )
     top.add_argument("--timeout", type=float, default=15.0, help="seconds per request")
     top.add_argument("--seed", default="1")
-    top.add_argument("--live", action="store_true", help="a line of JSON each second as well")
-    top.add_argument("--failover", action="store_true", help="repeat at the next endpoint")
+    top.add_argument("--live", action="store_true", help="also print a line of JSON every second")
+    top.add_argument(
+        "--failover", action="store_true", help="retry a failed request at the next endpoint"
+    )
     return top
 
 

@@ -1,4 +1,4 @@
-"""Does a scenario's faults to a world at their time, and undoes each of them whatever happens."""
+"""Injects a scenario's faults on schedule and reverts each of them, even after an error."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ from chaos.world import (
 )
 
 MIB = 1 << 20
-EXIT_TIMEOUT_S = 15.0  # for the processes of a killed node
+EXIT_TIMEOUT_S = 15.0
 Action = Callable[[Any, Fault], object]
 
 
 def _each(act: Callable[[Any, int], object]) -> Action:
-    """For every node of the fault."""
+    """Returns an action that calls `act` for each node of the fault."""
 
     def run(world: Any, fault: Fault) -> None:
         for node in fault.nodes:
@@ -52,33 +52,34 @@ def _each_drive(act: Callable[[Any, int, int, Fault], object]) -> Action:
 
 def _signal_drive(number: signal.Signals) -> Action:
     def send(world: Any, node: int, drive: int, _fault: Fault) -> None:
-        with contextlib.suppress(ProcessLookupError):  # a node ends a drive that is silent for long
+        # The node may have killed the unresponsive process.
+        with contextlib.suppress(ProcessLookupError):
             os.kill(drive_process(world.pids(node), world.drive(node, drive)), number)
 
     return _each_drive(send)
 
 
 def _end_readonly(world: LabEnvironment, node: int, drive: int, _fault: Fault) -> None:
-    """The drive's process lets go of the aborted file system; its node starts it again."""
+    """Kills the drive process so that it releases the aborted file system, then remounts. The node restarts it."""
     with contextlib.suppress(ProcessLookupError):
         os.kill(drive_process(world.pids(node), world.drive(node, drive)), signal.SIGKILL)
     world.lab.drives.ok(node, drive)
 
 
 def _kill_and_wait(world: Any, node: int) -> None:
-    """The node's server and the processes of its drives have ended; what they wrote is there."""
+    """Kills a node and waits until all its processes have exited. Data in the page cache is kept."""
     kill = world.lab.kill if isinstance(world, LabEnvironment) else world.kill
     processes = [Path(f"/proc/{pid}/cwd") for pid in world.pids(node)]
     kill(node)
     end = time.monotonic() + EXIT_TIMEOUT_S
     while any(process.is_symlink() and _is_running(process) for process in processes):
         if time.monotonic() > end:
-            raise LabError(f"processes of node {node} do not end")
+            raise LabError(f"the processes of node {node} did not exit")
         time.sleep(0.05)
 
 
 def _is_running(cwd: Path) -> bool:
-    """Whether a process still runs: one that has ended and was not collected yet has no folder."""
+    """Returns whether a process is running. A zombie has no working directory."""
     try:
         cwd.readlink()
     except OSError:
@@ -87,7 +88,7 @@ def _is_running(cwd: Path) -> bool:
 
 
 def _kill_worker(world: Any, node: int) -> None:
-    """Any of them; its node has another one soon."""
+    """Kills a random worker of the node, which then starts a replacement."""
     there = workers(world.pids(node))
     if not there:
         raise LabError(f"node {node} has no workers: start it with HOLDFAST_WORKERS=2 or more")
@@ -101,12 +102,12 @@ def _start_node(world: Any, node: int) -> None:
 
 
 def _snapshot_path(drive: Path) -> Path:
-    """Where an older copy is kept: on another file system than a drive of the laboratory."""
+    """Returns the directory for a drive's snapshot, outside the laboratory's file systems."""
     return Path(tempfile.gettempdir()) / f"holdfast-older-{drive.parent.name}-{drive.name}"
 
 
 def _copy(source: Path, target: Path) -> None:
-    """The content of one directory takes the place of another's; the directory itself may be a mount."""
+    """Replaces the contents of `target`, which may be a mount point, with those of `source`."""
     target.mkdir(exist_ok=True)
     for entry in target.iterdir():
         if entry.is_dir() and entry.name != "lost+found":
@@ -139,7 +140,8 @@ def _mute(world: LabEnvironment, node: int) -> None:
     world.lab.fabric.partition(f"{node}>{others}")
 
 
-_COMMON: Mapping[Kind, tuple[Action, Action]] = {  # what every world can do
+# (inject, revert) in both environments that start their own cluster.
+_COMMON: Mapping[Kind, tuple[Action, Action]] = {
     Kind.POWER_OFF: (
         lambda w, f: w.poweroff(*f.nodes),
         _each(lambda w, n: w.poweron(n)),
@@ -211,13 +213,13 @@ ACTIONS: Mapping[type[Any], Mapping[Kind, tuple[Action, Action]]] = {
 
 
 def unsupported_faults(world: type[Any], faults: Sequence[Fault]) -> list[Kind]:
-    """Those that this world cannot do."""
+    """Returns the fault types among `faults` that this environment does not support."""
     return sorted({fault.kind for fault in faults} - ACTIONS[world].keys())
 
 
 @dataclass(slots=True, kw_only=True)
 class InjectedFault:
-    """A fault that was done; monotonic seconds."""
+    """A fault that has been injected. Times are monotonic seconds."""
 
     fault: Fault
     began: float
@@ -225,12 +227,12 @@ class InjectedFault:
 
 
 class FaultInjector:
-    """One thread that follows the schedule from `start` on; `finish` undoes what is left."""
+    """Injects faults on schedule from a thread. `finish` reverts those that are still active."""
 
     def __init__(self, world: ClusterEnvironment, faults: Sequence[Fault]) -> None:
         self._world, self._acts = world, ACTIONS[type(world)]
         self._faults = faults
-        self.done: dict[int, InjectedFault] = {}  # by the fault's place in the scenario
+        self.done: dict[int, InjectedFault] = {}  # by index in the scenario
         self.over = threading.Event()  # set once every fault has ended
         self._error: Exception | None = None
         self._stop = threading.Event()
@@ -240,21 +242,21 @@ class FaultInjector:
         self._thread.start()
 
     def finish(self) -> None:
-        """Ends the faults that are left. Raises what went wrong meanwhile."""
+        """Reverts the active faults. Raises LabError if any fault could not be injected or reverted."""
         self._stop.set()
         self._thread.join()
         for number, done in self.done.items():
             if done.ended is None:
                 try:
                     self._end(number)
-                except (OSError, LabError) as error:  # the others still have to end
+                except (OSError, LabError) as error:  # the other faults must still be reverted
                     self._error = self._error or error
         self.over.set()
         if self._error is not None:
-            raise LabError(f"a fault could not be done: {self._error}") from self._error
+            raise LabError(f"cannot inject or revert a fault: {self._error}") from self._error
 
     def spans(self, end: float) -> list[tuple[float, float]]:
-        """When faults were on; `end` stands for the end of those that still are."""
+        """Returns the start and end of each fault, using `end` for those that are still active."""
         return [(done.began, done.ended or end) for done in self.done.values()]
 
     def _run(self) -> None:
@@ -267,7 +269,7 @@ class FaultInjector:
                 if self._stop.wait(max(0.0, began + due - time.monotonic())):
                     return
                 act(number)
-        except Exception as error:  # told by finish(), once every fault has ended
+        except Exception as error:  # finish() raises it after reverting every fault
             self._error = error
 
     def _begin(self, number: int) -> None:

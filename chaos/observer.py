@@ -1,4 +1,4 @@
-"""What one sees of a cluster from outside: health, metrics, console, census."""
+"""Reads a cluster's state through its public interfaces: health checks, metrics, console and redundancy scan."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 
 
 def samples(text: str, name: str) -> list[tuple[dict[str, str], float]]:
-    """The samples of one metric in Prometheus's text format."""
+    """Returns the labels and values of one metric from Prometheus text."""
     found = []
     for line in text.splitlines():
         if line.startswith(name) and (match := _SAMPLE.match(line)) and match[1] == name:
@@ -32,7 +32,7 @@ def require(answer: Response, fine: bool) -> None:
 
 
 class Observer:
-    """Questions to the nodes of a world; each is one request with a bound of its own."""
+    """Queries the nodes of a cluster. Each request has its own timeout."""
 
     def __init__(self, world: ClusterEnvironment) -> None:
         self.world = world
@@ -57,7 +57,7 @@ class Observer:
         return answer.body.decode()
 
     def breakers(self, node: int, peer: int) -> dict[str, int]:
-        """State by class of this node's breakers towards a peer; empty when it cannot say."""
+        """Returns the state of the node's circuit breakers for a peer, by class. Empty if the node does not respond."""
         try:
             text = self.metrics(node)
         except WireError:
@@ -71,7 +71,7 @@ class Observer:
         return bool(states) and set(states.values()) == {state}
 
     def gauge(self, node: int, name: str) -> float | None:
-        """Sum over the samples of a gauge; None when the node does not answer."""
+        """Returns the sum of a gauge's samples, or None if the node does not respond."""
         try:
             return sum(value for _, value in samples(self.metrics(node), name))
         except WireError:
@@ -99,7 +99,7 @@ class Observer:
             connection.close()
 
     def login(self, node: int, timeout_s: float = 5.0) -> str:
-        """Log in with the cluster's root credentials; the session cookie."""
+        """Logs in with the root credentials and returns the session cookie."""
         root = self.world.credentials
         keys = {"access_key": root.access_key, "secret_key": root.secret_key}
         answer = self.console(node, "POST", "/api/login", keys, timeout_s)
@@ -109,18 +109,18 @@ class Observer:
         return cookie
 
     def api(self, node: int, target: str, timeout_s: float = 5.0) -> Any:
-        """A JSON answer of the console's API, logged in (once per node)."""
+        """Returns a JSON response of the console API. Logs in once per node."""
         if node not in self.cookies:
             self.cookies[node] = self.login(node)
         answer = self.console(node, "GET", target, None, timeout_s, self.cookies[node])
-        if answer.status == 401:  # the session may have died with the node
+        if answer.status == 401:  # a restart may have ended the session
             self.cookies[node] = self.login(node)
             answer = self.console(node, "GET", target, None, timeout_s, self.cookies[node])
         require(answer, answer.status == 200)
         return json.loads(answer.body)
 
     def census(self, node: int) -> dict[str, Any]:
-        """Shards counted on every drive: {"objects", "by_shards", "complete"}."""
+        """Runs a redundancy scan and returns its result, which includes "objects", "by_shards" and "complete"."""
         found: dict[str, Any] = self.api(node, "/admin/v1/heal/census", 30.0)
         return found
 
@@ -128,11 +128,11 @@ class Observer:
 def wait_for(
     what: str, test: Callable[[], T], limit_s: float, step_s: float = 0.1, since: float = 0.0
 ) -> float:
-    """Seconds until `test` was true, from `since` (or now); TimeoutError at the limit."""
+    """Waits until `test` is true and returns the seconds from `since` (default: now). Raises TimeoutError."""
     since = since or time.monotonic()
     while not test():
         passed = time.monotonic() - since
         if passed >= limit_s:
-            raise TimeoutError(f"after {passed:.1f} s still not: {what}")
+            raise TimeoutError(f"timed out after {passed:.1f} s waiting until: {what}")
         time.sleep(step_s)
     return time.monotonic() - since

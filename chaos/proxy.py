@@ -1,9 +1,8 @@
-"""A TCP proxy over loopback that can make a node go dark: what stands in for the wire.
+"""A loopback TCP proxy that simulates a node's power loss by freezing its connections.
 
-One thread forwards every route.  A cut freezes the links of a node, those it accepted and those it
-made (known by their source ports): nothing is forwarded, nothing is closed, and new connections to
-it are accepted and then never answered, which is harder on a peer than a lost SYN.  When power
-returns the frozen links are reset, as a rebooted host's kernel would do.
+One thread forwards every route. A cut freezes the node's inbound connections and its outbound ones (identified by
+source port): nothing is forwarded or closed. New connections are accepted but never served, which is harder for a
+peer to detect than a lost SYN. At power-on the frozen connections are reset, as by a rebooted host.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ CALL_TIMEOUT_S = 10.0
 
 @dataclass(slots=True, eq=False)
 class Route:
-    """What listens for one port of a node."""
+    """A listener that forwards to one port of a node."""
 
     node: int
     listener: socket.socket
@@ -33,7 +32,7 @@ class Route:
 
 @dataclass(slots=True, eq=False)
 class Side:
-    """One socket of a link, what is still to be sent to it, and what it said about its end."""
+    """One socket of a proxied connection, with its pending output and shutdown state."""
 
     sock: socket.socket
     out: bytearray = field(default_factory=bytearray)
@@ -48,14 +47,14 @@ class Link:
     client: Side
     server: Side
     client_port: int
-    frozen: set[int] = field(default_factory=set)  # the dark nodes it belongs to
+    frozen: set[int] = field(default_factory=set)  # the powered-off nodes that it belongs to
 
     def other(self, side: Side) -> Side:
         return self.server if side is self.client else self.client
 
 
 class Proxy:
-    """Routes by port; cut() and restore() take effect before they return."""
+    """Forwards loopback ports to nodes. `cut()` and `restore()` take effect before they return."""
 
     def __init__(self) -> None:
         self._selector = selectors.DefaultSelector()
@@ -71,7 +70,7 @@ class Proxy:
         self._thread = threading.Thread(target=self._run, daemon=True, name="fault-proxy")
         self._thread.start()
 
-    # -- called by the tests' threads
+    # -- called from other threads
 
     def _call(self, action: Callable[[], None]) -> None:
         done = threading.Event()
@@ -84,10 +83,10 @@ class Proxy:
             self._inbox.append(run)
         self._wake_out.send(b"x")
         if not done.wait(CALL_TIMEOUT_S):
-            raise TimeoutError("the fault proxy does not answer")
+            raise TimeoutError("the fault proxy is not responding")
 
     def route(self, node: int, target: tuple[str, int]) -> int:
-        """A new port that leads to `target` of that node."""
+        """Opens a port that forwards to `target` on the node, and returns its number."""
         listener = socket.create_server(("127.0.0.1", 0), backlog=256)
         listener.setblocking(False)
         route = Route(node, listener, target)
@@ -101,7 +100,7 @@ class Proxy:
         return port
 
     def cut(self, node: int, own_ports: set[int]) -> None:
-        """Silence: links to the node, and links made from `own_ports` (the node's sockets)."""
+        """Freezes the connections to the node and those from `own_ports`, the node's local ports."""
 
         def freeze() -> None:
             self._dark.add(node)
@@ -112,7 +111,7 @@ class Proxy:
         self._call(freeze)
 
     def restore(self, node: int) -> None:
-        """The node's power is back: what it knew of connections is gone."""
+        """Resets the node's frozen connections and forwards new ones again."""
 
         def reset() -> None:
             self._dark.discard(node)
@@ -174,7 +173,7 @@ class Proxy:
         self._watch(link)
 
     def _watch(self, link: Link) -> None:
-        """Ask the selector for exactly what each side can do now."""
+        """Registers each socket for exactly the events that it can handle now."""
         if link.frozen or link not in self._links:
             return
         for side in (link.client, link.server):

@@ -1,4 +1,4 @@
-"""What is kept of a run: results.json, table.md, and report.html that needs no network to be looked at."""
+"""Writes the results of a run: results.json, table.md and a self-contained report.html."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ WIDTH, HEIGHT = 720.0, 90.0  # of a plot
 
 
 class Row(NamedTuple):
-    """One figure of the table; empty texts where nothing is said."""
+    """One measurement in the results table, formatted as text."""
 
     situation: str
     what: str
@@ -36,7 +36,7 @@ class Plot(NamedTuple):
 
 
 def table(results: Sequence[Result]) -> list[Row]:
-    """The figures that have a limit or an aim, each scenario's title once."""
+    """Returns a row for each measurement that has a limit or a target. Only a scenario's first row has its title."""
     rows = []
     for result in results:
         scenario, title = result.scenario, result.scenario.title
@@ -61,15 +61,15 @@ OVERVIEW = {
     "requests": "requests",
     "failed": "failed",
     "stall_s": "longest",
-    "detected_s": "breakers open after",
-    "back_s": "all back after",
-    "repaired_s": "all shards after",
+    "detected_s": "detected after",
+    "back_s": "recovered after",
+    "repaired_s": "repaired after",
     "lost": "lost",
 }
 
 
 def overview(results: Sequence[Result]) -> list[str]:
-    """One line of Markdown for each scenario."""
+    """Returns a Markdown table with one row for each scenario."""
     heads = ["scenario", *OVERVIEW.values(), "verdict"]
     lines = [f"| {' | '.join(heads)} |", f"| {' | '.join(['---'] * len(heads))} |"]
     for result in results:
@@ -88,8 +88,8 @@ def _with_unit(name: str, value: float | None) -> str:
 
 
 def markdown(results: Sequence[Result], description: str) -> str:
-    """Two tables: a line for each scenario, then each figure beside its limit and aim."""
-    lines = [f"World: {description}.", "", *overview(results), ""]
+    """Returns two Markdown tables: the overview, and each measurement with its limit and target."""
+    lines = [f"Environment: {description}.", "", *overview(results), ""]
     lines += ["| situation | figure | measured | limit | aim |", "| --- | --- | --- | --- | --- |"]
     lines += [
         f"| {row.situation} | {row.what} | {row.measured} | {row.limit} | {row.aim} |"
@@ -101,10 +101,10 @@ def markdown(results: Sequence[Result], description: str) -> str:
 def plots(result: Result) -> list[Plot]:
     made = []
     for title, name in (
-        ("requests answered in each second", "ok"),
+        ("successful requests per second", "ok"),
         ("failed requests", "failed"),
-        ("p99 in ms", "p99_ms"),
-        ("drives that may still be lost before reads fail", "margin"),
+        ("p99 latency in ms", "p99_ms"),
+        ("further drive failures that reads tolerate", "margin"),
     ):
         values = [float(row[name] or 0) for row in result.seconds]
         top = max([*values, 1.0])
@@ -118,7 +118,7 @@ def plots(result: Result) -> list[Plot]:
 
 
 def save(results: Sequence[Result], folder: Path, description: str) -> None:
-    """Writes the three files into `folder`, which is made."""
+    """Creates `folder` and writes the three files into it."""
     folder.mkdir(parents=True, exist_ok=True)
     at = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime())
     facts: dict[str, Any] = {"at": at, "machine": platform.machine(), "world": description}
@@ -155,7 +155,7 @@ def save(results: Sequence[Result], folder: Path, description: str) -> None:
 
 
 def _spans(result: Result) -> list[tuple[float, float]]:
-    """(x, width) of each fault in a plot."""
+    """Returns the x position and width of each fault in a plot."""
     scale = WIDTH / max(len(result.seconds), 1)
     ends = {text.removesuffix(" ends"): at for at, text in result.events if text.endswith(" ends")}
     spans = []

@@ -1,4 +1,4 @@
-"""Clusters that run already, and were started with the permission to be hurt: `holdfast dev`, Docker Compose."""
+"""Injects faults into a `holdfast dev` or Docker Compose cluster that is already running and has opted in."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from chaos.lab import LabError
 from chaos.wire import Credentials
 from chaos.world import descendants
 
-PERMIT_FILE = "chaos.json"  # in the directory of a `holdfast dev --allow-chaos`
-HOLD_FILE = "held"  # in a node's directory: it is not started again while this file is there
+PERMIT_FILE = "chaos.json"  # written by `holdfast dev --allow-chaos` into its directory
+HOLD_FILE = "held"  # `holdfast dev` does not restart a node whose directory contains this file
 LABEL = "holdfast.allow-chaos"
 DOCKER_TIMEOUT_S = 60.0
 
 
 class RunningCluster:
-    """What both have in common: nodes on ports of this machine, clients beside them."""
+    """Base class for a running cluster whose nodes listen on this machine's ports."""
 
     nodes = range(1, 5)
 
@@ -38,26 +38,27 @@ class RunningCluster:
 
 
 class RunningDevCluster(RunningCluster):
-    """Nodes of a `holdfast dev`, which starts them again when they die."""
+    """The nodes of a running `holdfast dev`, which restarts them when they exit."""
 
-    description = "a running `holdfast dev`: killed and stopped processes"
+    description = "running `holdfast dev` cluster: processes are killed or paused"
 
     def __init__(self, directory: Path) -> None:
         super().__init__()
         self.directory = directory.absolute()
 
     def up(self) -> None:
-        """Reads the permit; LabError where there is none."""
+        """Reads the permit file. Raises LabError if there is none."""
         try:
             permit = json.loads((self.directory / PERMIT_FILE).read_text())
         except (OSError, ValueError):
             raise LabError(
-                f"no cluster in {self.directory} allows this: start it with `holdfast dev --allow-chaos`"
+                f"no cluster in {self.directory} allows fault injection: start it with "
+                "`holdfast dev --allow-chaos`"
             ) from None
         self._members = permit["nodes"]
         if len(self._members) != len(self.nodes):
             raise LabError(
-                f"scenarios are for {len(self.nodes)} nodes, and it has {len(self._members)}"
+                f"scenarios need {len(self.nodes)} nodes, but the cluster has {len(self._members)}"
             )
         self.credentials = Credentials(access_key=permit["user"], secret_key=permit["password"])
 
@@ -90,7 +91,7 @@ class RunningDevCluster(RunningCluster):
         return self._home(node) / f"disk{drive}"
 
     def pids(self, node: int) -> list[int]:
-        """By the server's process, which is asked by name: a number may have been given anew."""
+        """Returns the node's processes. Checks the server's environment because its PID may have been reused."""
         with contextlib.suppress(OSError, ValueError):
             pid = int((self._home(node) / "pid").read_text())
             environ = Path(f"/proc/{pid}/environ").read_bytes()
@@ -110,7 +111,7 @@ class RunningDevCluster(RunningCluster):
                 os.kill(pid, number)
 
     def poweroff(self, *nodes: int) -> float:
-        """SIGKILL, and no new start until poweron()."""
+        """Kills the nodes and prevents their restart until `poweron()`."""
         for node in nodes:
             (self._home(node) / HOLD_FILE).touch()
         begun = time.monotonic()
@@ -123,9 +124,9 @@ class RunningDevCluster(RunningCluster):
 
 
 class ComposeCluster(RunningCluster):
-    """The containers of docker-compose.yml, through the `docker` client."""
+    """The containers of docker-compose.yml, controlled through the `docker` command."""
 
-    description = "Docker Compose: killed and paused containers"
+    description = "Docker Compose: containers are killed or paused"
 
     def __init__(self) -> None:
         super().__init__()
@@ -137,11 +138,9 @@ class ComposeCluster(RunningCluster):
                 ["docker", *argv], capture_output=True, text=True, timeout=DOCKER_TIMEOUT_S
             )
         except FileNotFoundError:
-            raise LabError("the `docker` command is missing") from None
+            raise LabError("the `docker` command was not found") from None
         except subprocess.TimeoutExpired:
-            raise LabError(
-                f"docker {argv[0]} did not end within {DOCKER_TIMEOUT_S:.0f} s"
-            ) from None
+            raise LabError(f"docker {argv[0]} timed out after {DOCKER_TIMEOUT_S:.0f} s") from None
         if done.returncode:
             raise LabError(f"docker {' '.join(argv)}: {done.stderr.strip()}")
         return done.stdout
@@ -150,17 +149,17 @@ class ComposeCluster(RunningCluster):
         found = self._docker("compose", "ps", "--all", "--quiet", f"node{node}").split()
         if not found:
             raise LabError(
-                f"node{node} is not up here: start the cluster with `ALLOW_CHAOS=yes make up`"
+                f"container node{node} was not found: start the cluster with `ALLOW_CHAOS=yes make up`"
             )
         return found[0]
 
     def up(self) -> None:
-        """Every container must carry the permission; LabError otherwise."""
+        """Reads the root credentials. Raises LabError unless every container has the opt-in label."""
         for node in self.nodes:
             seen = json.loads(self._docker("inspect", self._container(node)))[0]["Config"]
             if seen["Labels"].get(LABEL) != "yes":
                 raise LabError(
-                    f"node{node} does not allow this: start it with `ALLOW_CHAOS=yes make up`"
+                    f"node{node} does not allow fault injection: start it with `ALLOW_CHAOS=yes make up`"
                 )
             environ = dict(row.split("=", 1) for row in seen["Env"] if "=" in row)
         self.credentials = Credentials(
@@ -185,13 +184,13 @@ class ComposeCluster(RunningCluster):
         return f"node{node}:9002"
 
     def log_path(self, node: int) -> Path:
-        return Path("/dev/null")  # `docker compose logs` has it
+        return Path("/dev/null")  # use `docker compose logs`
 
     def drive(self, node: int, drive: int) -> Path:
         return Path(f"/data/disk{drive}")
 
     def pids(self, node: int) -> list[int]:
-        return []  # they belong to the engine
+        return []  # the container engine owns the processes
 
     def running(self, node: int) -> bool:
         return node not in self.off

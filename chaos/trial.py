@@ -1,4 +1,4 @@
-"""Plays one scenario on a cluster and judges what its clients saw."""
+"""Runs one scenario on a cluster and checks the measurements against its limits."""
 
 from __future__ import annotations
 
@@ -27,7 +27,9 @@ Printer = Callable[[str], None]
 
 @dataclass(slots=True, kw_only=True)
 class Result:
-    """`seconds`: a row each with ok, failed, p99_ms and margin; `events`: (second, text)."""
+    """The outcome of a scenario. `seconds` has a row (ok, failed, p99_ms, margin) per second; `events` (second,
+    text).
+    """
 
     name: str
     scenario: Scenario
@@ -35,7 +37,7 @@ class Result:
     problems: list[str] = field(default_factory=list)
     seconds: list[dict[str, Any]] = field(default_factory=list)
     events: list[tuple[float, str]] = field(default_factory=list)
-    failures: list[dict[str, Any]] = field(default_factory=list)  # the first ones
+    failures: list[dict[str, Any]] = field(default_factory=list)  # the first few only
 
     @property
     def passed(self) -> bool:
@@ -43,7 +45,7 @@ class Result:
 
 
 class ScenarioRunner:
-    """One run; `say` takes the lines that people read meanwhile."""
+    """Runs one scenario and passes its progress lines to `echo`."""
 
     def __init__(self, cluster: Cluster, name: str, scenario: Scenario, say: Printer) -> None:
         self.cluster, self.scenario, self.say = cluster, scenario, say
@@ -56,11 +58,11 @@ class ScenarioRunner:
         self.began = 0.0
 
     def run(self) -> Result:
-        """Raises OSError or LabError when the cluster is not whole before, or a fault cannot be done."""
+        """Returns the result. Raises OSError or LabError if the cluster is unhealthy or a fault cannot be injected."""
         self.cluster.wait_until_healthy()
         with root_s3(self.cluster.world, self.cluster.world.nodes[0]) as s3:
             if s3.call("PUT", f"/{BUCKET}").status not in (200, 409):
-                raise LabError(f"the bucket {BUCKET} cannot be made")
+                raise LabError(f"cannot create bucket {BUCKET}")
         self.say(HEADER)
         self.watch.start()
         upload = self._upload(self.scenario.upload) if self.scenario.upload else None
@@ -115,7 +117,7 @@ class ScenarioRunner:
         finally:
             bound.cancel()
         if process.wait() or not figures:
-            raise LabError(f"the load ended with {process.returncode}")
+            raise LabError(f"the load generator exited with code {process.returncode}")
         self._note_load(figures)
 
     def _note_load(self, figures: dict[str, Any]) -> None:
@@ -157,9 +159,9 @@ class ScenarioRunner:
         argv += ["--size-mb", str(upload.size_mb), "--key", self.journal]
         back = finish(self.cluster.program("upload", "verify", *argv), 900)
         if back["failure"] or back["wrong_mib"]:
-            self.result.problems.append(f"the upload does not read back: {back}")
+            self.result.problems.append(f"the uploaded object failed verification: {back}")
 
-    # -- what people read
+    # -- progress output
 
     def _tell(self, row: dict[str, Any]) -> None:
         margin = _format_tolerance(self.watch.margins[-1:])
@@ -167,7 +169,7 @@ class ScenarioRunner:
         self.say("  ".join([line, *self._news()]))
 
     def _news(self) -> list[str]:
-        """Faults that began or ended since it was asked last."""
+        """Records and returns the fault events since the previous call."""
         moments = []
         for done in self.nemesis.done.values():
             moments.append((done.began, f"{done.fault.shown} begins"))
@@ -182,7 +184,7 @@ class ScenarioRunner:
         for text in self._news():
             self.say(f"{'':>37}  {text}")
 
-    # -- afterwards
+    # -- evaluation
 
     def _note_watch(self) -> None:
         figures, watch = self.result.figures, self.watch
@@ -196,11 +198,11 @@ class ScenarioRunner:
             figures["console_s"], figures["login_s"] = max(watch.console_s), max(watch.login_s)
 
     def _come_back(self) -> None:
-        """Beside the load: how long after the last fault everything is in use again."""
+        """Measures, concurrently with the load, how long the cluster takes to recover after the last fault."""
         self.nemesis.over.wait()
         ended, cluster = time.monotonic(), self.cluster
         try:
-            wait_for("all nodes take writes", cluster.ready, START_S)
+            wait_for("all nodes accept writes", cluster.ready, START_S)
             for peer in cluster.world.nodes:
                 closed = partial(cluster.breakers_everywhere, peer, CLOSED)
                 wait_for(f"the breakers of node {peer} are closed", closed, START_S)
@@ -214,11 +216,11 @@ class ScenarioRunner:
         self.back.join(2 * START_S)
         if self.scenario.load or self.scenario.upload:
             whole = self.cluster.fully_redundant
-            wait_for("every object has all its shards", whole, REPAIR_S, 0.5)
+            wait_for("every object is fully redundant", whole, REPAIR_S, 0.5)
             self.result.figures["repaired_s"] = time.monotonic() - ended
 
     def _verify(self) -> None:
-        """Everything that was acknowledged is read back through every node."""
+        """Reads every acknowledged write back, spread over all nodes."""
         if not self.scenario.load:
             self.result.figures.setdefault("lost", 0.0)
             return
@@ -235,12 +237,12 @@ class ScenarioRunner:
             elif value > limit:
                 unit = f" {meaning.unit}" if meaning.unit else ""
                 self.result.problems.append(
-                    f"{meaning.what}: {value:.3g}{unit}, and the limit is {limit:g}{unit}"
+                    f"{meaning.what}: {value:.3g}{unit} exceeds the limit of {limit:g}{unit}"
                 )
 
 
 def _format_tolerance(margins: list[Tolerance]) -> str:
-    """Reads, or what is refused."""
+    """Formats the read tolerance: "none" if reads fail, and with "ro" if writes are rejected."""
     if not margins:
         return "?"
     last = margins[0]

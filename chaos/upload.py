@@ -1,11 +1,11 @@
-"""One big upload that reports its progress, and the bit-exact read-back.
+"""Uploads one large generated object, measures stalls, and verifies it byte for byte.
 
     python -m chaos.upload put    --endpoint H:P --key K --size-mb 256 [--streamed]
     python -m chaos.upload verify --endpoint H:P --key K --size-mb 256
 
-`put` prints a line `mark 45 <monotonic time>` when that share of the body has left, and ends with
-one JSON line: the longest gap between two steps of progress (bytes accepted, parts answered).
-The body is generated, never stored: MiB number i is the base block with i in front.
+`put` prints `mark 45 <monotonic time>` when that percentage of the body has been sent. Its last line is JSON with
+the longest gap in progress (bytes accepted or parts acknowledged). Each MiB of the body is a base block that starts
+with its number.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def base_block(seed: str) -> bytes:
 
 
 class Progress:
-    """Steps of progress of all connections together, and the longest pause between two."""
+    """Tracks the combined progress of all connections and the longest gap in it."""
 
     def __init__(self, total: int, mark_percent: float) -> None:
         self.total, self.mark_at = total, total * mark_percent / 100
@@ -71,7 +71,7 @@ class Upload:
         return S3(endpoint(self.args.endpoint), Credentials.from_environment(), timeout_s=timeout_s)
 
     def streamed(self) -> str:
-        """One PUT; returns its ETag."""
+        """Uploads with a single PUT and returns the ETag."""
         digest = hashlib.md5(usedforsecurity=False)
 
         def body() -> Iterator[bytes]:
@@ -93,7 +93,7 @@ class Upload:
         self.progress.step(count)
 
     def multipart(self) -> str:
-        """Parts over several connections, no retry of any; returns the object's ETag."""
+        """Uploads parts over several connections, without retries, and returns the object's ETag."""
         with self.s3() as s3:
             started = s3.expect("POST", self.path, [("uploads", "")])
             found = re.search(rb"<UploadId>([^<]+)</UploadId>", started.body)
@@ -120,7 +120,7 @@ class Upload:
             text = f"<CompleteMultipartUpload>{rows}</CompleteMultipartUpload>"
             ended = s3.expect("POST", self.path, [("uploadId", upload_id)], text.encode())
         self.progress.step()
-        if b"<Error>" in ended.body:  # S3 may answer 200 and then fail
+        if b"<Error>" in ended.body:  # S3 can report an error in a 200 response
             raise WireError(ended.body[:300].decode())
         expected = hashlib.md5(b"".join(self.md5s[n] for n in sorted(self.md5s))).hexdigest()
         if f"{expected}-{len(starts)}".encode() not in ended.body:
@@ -175,7 +175,7 @@ class Upload:
         }
 
     def verify(self) -> dict[str, Any]:
-        """Compare the object with what was sent, MiB by MiB."""
+        """Downloads the object and compares each MiB with the generated body."""
         held, number, wrong = bytearray(), 0, 0
 
         def take(data: bytes) -> None:
@@ -195,7 +195,7 @@ class Upload:
         except WireError as error:
             failure = str(error)
         if not failure and (number != self.args.size_mb or held):
-            failure = f"{number} MiB and {len(held)} bytes came"
+            failure = f"received {number} MiB and {len(held)} bytes"
         return {"failure": failure, "mib": number, "wrong_mib": wrong}
 
 
@@ -209,8 +209,12 @@ def main(argv: list[str] | None = None) -> int:
     top.add_argument("--size-mb", type=int, default=256)
     top.add_argument("--part-mb", type=int, default=8)
     top.add_argument("--conns", type=int, default=2)
-    top.add_argument("--streamed", action="store_true", help="one PUT instead of parts")
-    top.add_argument("--mark", type=float, default=45, help="per cent")
+    top.add_argument(
+        "--streamed", action="store_true", help="use a single PUT instead of a multipart upload"
+    )
+    top.add_argument(
+        "--mark", type=float, default=45, help="percentage at which to print the mark line"
+    )
     top.add_argument("--timeout", type=float, default=900, help="seconds per request")
     args = top.parse_args(argv)
     upload = Upload(args)

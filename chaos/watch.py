@@ -1,4 +1,4 @@
-"""What the survivors tell while faults go on: margins, breakers, and how long the console takes."""
+"""Polls the surviving nodes during a scenario for failure tolerance, circuit breaker state and console latency."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ CONSOLE_INTERVAL_S = 0.7
 
 
 class Tolerance(NamedTuple):
-    """Drives that may still be lost until reads, and writes, are refused; the least of all sets and witnesses."""
+    """How many more drives can fail before reads and writes do: the minimum over all sets and polled nodes."""
 
     at: float
     reads: int
@@ -25,14 +25,14 @@ class Tolerance(NamedTuple):
 
 
 class ClusterMonitor:
-    """Threads that ask the nodes of `witnesses` from `start` to `stop`."""
+    """Polls the surviving nodes from background threads between `start` and `stop`."""
 
     def __init__(self, world: ClusterEnvironment, witnesses: Sequence[int]) -> None:
         self._world, self._witnesses = world, witnesses
         self.margins: list[Tolerance] = []
         self.console_s: list[float] = []
         self.login_s: list[float] = []
-        # (witness, peer's name): when all breakers towards it became open, each time
+        # For each (node, peer name), the times at which all its breakers for that peer became open.
         self._opened: dict[tuple[int, str], list[float]] = {}
         self._open: set[tuple[int, str]] = set()
         self._closed = threading.Event()
@@ -51,7 +51,7 @@ class ClusterMonitor:
             thread.join(30)
 
     def detected_s(self, faults: Iterable[InjectedFault]) -> float | None:
-        """Seconds from a silent fault until every witness had opened its breakers; None: not all did."""
+        """Returns the longest time from a fault until all survivors opened their breakers, or None if one did not."""
         slowest = 0.0
         for done in faults:
             for witness in self._witnesses:

@@ -1,6 +1,6 @@
-"""A small blocking HTTP/1.1 client and S3 signatures: cheap, no retries, every wait bounded.
+"""A small blocking HTTP/1.1 and S3 client with a deadline on every request.
 
-A test client must not hide what it is to measure: no pool, no retry, one socket per Connection.
+It has no connection pool and no retries, because they would hide the failures that it must measure.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from dataclasses import dataclass, field
 from typing import Any
 
 Query = Iterable[tuple[str, str]]
-Network = Callable[[], AbstractContextManager[Any]]  # where the socket is made (a namespace)
-MAX_IDLE_S = 2.0  # an idle connection is not reused after this: the server may be closing it
+Network = Callable[[], AbstractContextManager[Any]]  # selects the network namespace for new sockets
+MAX_IDLE_S = 2.0  # the server may be closing a connection that has been idle for longer
 
 
 class WireError(OSError):
-    """No complete answer: the outcome of the request is unknown."""
+    """No complete response arrived, so the outcome of the request is unknown."""
 
 
 class UnexpectedResponse(OSError):
-    """A complete answer, but not the one that was needed."""
+    """A complete response arrived, but not the expected one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,7 +37,7 @@ class Response:
 
 
 class Connection:
-    """One keep-alive connection; `timeout_s` bounds a whole request, connecting included."""
+    """One keep-alive connection. `timeout_s` limits each request, including the time to connect."""
 
     def __init__(
         self, host: str, port: int, *, timeout_s: float, network: Network = nullcontext
@@ -60,7 +60,7 @@ class Connection:
             with self._network():
                 self._sock = socket.create_connection((self.host, self.port), timeout=wait_s)
             self._sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            # A small send buffer: progress as seen here is progress of the server.
+            # A small send buffer keeps the measured progress close to the server's.
             self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 256 * 1024)
         return self._sock
 
@@ -75,10 +75,10 @@ class Connection:
         on_data: Callable[[bytes], None] | None = None,
         on_sent: Callable[[int], None] | None = None,
     ) -> Response:
-        """One request; a body given in pieces needs its `length` in bytes.
+        """Sends one request. An iterable body needs its `length` in bytes. Raises TransportError.
 
-        `on_data` takes a 2xx body piece by piece (then Response.body is empty), `on_sent` hears
-        of every piece the kernel has accepted, in bytes.  Raises WireError.
+        `on_data` receives a 2xx body in chunks (`Response.body` is then empty). `on_sent` receives the size of each
+        chunk that the kernel accepts.
         """
         deadline = time.monotonic() + self.timeout_s
         pieces = [body] if isinstance(body, bytes) else body
@@ -97,7 +97,7 @@ class Connection:
                     for piece in pieces:
                         self._send(sock, piece, deadline, on_sent)
             except (BrokenPipeError, ConnectionResetError):
-                pass  # the server may have refused early: its answer is still to be read
+                pass  # the server may have rejected the request early; read its response
             answer = self._receive(sock, method, deadline, on_data)
         except OSError as error:
             self.close()
@@ -111,7 +111,7 @@ class Connection:
     def _wait(sock: socket.socket, deadline: float) -> None:
         left = deadline - time.monotonic()
         if left <= 0:
-            raise TimeoutError("request deadline")
+            raise TimeoutError("request timed out")
         sock.settimeout(left)
 
     def _send(
@@ -140,7 +140,7 @@ class Connection:
             self._wait(sock, deadline)
             data = sock.recv(limit)
             if not data:
-                raise ConnectionResetError("closed before the answer was complete")
+                raise ConnectionResetError("connection closed before the response was complete")
             return data
 
         status, buffer = 100, b""
@@ -236,7 +236,7 @@ def sign(
 
 
 class S3:
-    """Signed requests to one endpoint over one connection."""
+    """Sends signed S3 requests to one endpoint over one connection."""
 
     def __init__(
         self,
@@ -282,7 +282,7 @@ class S3:
     def expect(
         self, method: str, path: str, query: Query = (), body: bytes = b"", ok: int = 200
     ) -> Response:
-        """A call that must succeed; Unexpected shows the server's answer."""
+        """Sends a request and raises UnexpectedResponse unless its status is `ok`."""
         answer = self.call(method, path, query, body)
         if answer.status != ok:
             raise UnexpectedResponse(f"{method} {path}: {answer.status} {answer.body[:500]!r}")
@@ -290,6 +290,6 @@ class S3:
 
 
 def endpoint(text: str) -> tuple[str, int]:
-    """ "host:port" as a pair."""
+    """Parses "host:port"."""
     host, _, port = text.rpartition(":")
     return host, int(port)

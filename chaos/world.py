@@ -1,7 +1,6 @@
-"""The worlds a cluster test runs in: the laboratory, or loopback where there is no root.
+"""Starts a test cluster of four nodes with four drives each, in the laboratory or (without root) on loopback.
 
-Both start the same four node processes with four drives each, cut their power and bring it back.
-What the loopback world cannot do is said in its `description`, which every report prints.
+Both environments can power nodes off and on. Reports print each one's `description`, which states its limitations.
 """
 
 from __future__ import annotations
@@ -26,13 +25,13 @@ from chaos.lab.system import start_time
 from chaos.proxy import Proxy
 from chaos.wire import S3, Connection, Credentials
 
-ROOT = Path(__file__).resolve().parents[1]  # where the packages `chaos` and `node` lie
+ROOT = Path(__file__).resolve().parents[1]  # contains the `chaos` and `node` packages
 SERVE = [sys.executable, "-P", "-m", "node.cli", "serve"]
 NODES = range(1, 5)
 DRIVES = range(1, 5)
 S3_PORT, CONSOLE_PORT, PEER_PORT = 9000, 9001, 9002
 DRIVE_MB = 2048  # sparse
-# One lab a checkout: a lab clears away what is left of its name, so two test runs must differ.
+# One name per checkout, because starting a laboratory removes any other with the same name.
 LAB_NAME = f"spec{zlib.crc32(bytes(ROOT)) & 0xFFFF:x}"
 ROOT_USER = Credentials(access_key="lab-root", secret_key="laboratory-secret")
 SETTINGS = {
@@ -44,22 +43,22 @@ SETTINGS = {
 
 
 class ClusterEnvironment(Protocol):
-    """A cluster whose nodes, numbered from 1, can lose power."""
+    """A cluster whose nodes, numbered from 1, can be powered off and on."""
 
     description: str
 
     @property
     def nodes(self) -> Sequence[int]:
-        """Numbers, from 1."""
+        """Returns the node numbers."""
         ...
 
     @property
     def credentials(self) -> Credentials:
-        """Of the root."""
+        """Returns the root credentials."""
         ...
 
     def network(self) -> contextlib.AbstractContextManager[Any]:
-        """Entered by the thread that makes a client's socket."""
+        """Returns the context in which a client must create its sockets."""
         ...
 
     def up(self) -> None: ...
@@ -67,47 +66,47 @@ class ClusterEnvironment(Protocol):
     def down(self) -> None: ...
 
     def s3(self, node: int) -> tuple[str, int]:
-        """Address of the S3 port as the client sees it."""
+        """Returns the node's S3 address as clients see it."""
         ...
 
     def console(self, node: int) -> tuple[str, int]: ...
 
     def peer(self, node: int) -> str:
-        """The node's name in HOLDFAST_VOLUMES and in metrics."""
+        """Returns the node's name in HOLDFAST_VOLUMES and in metrics."""
         ...
 
     def powered(self, node: int) -> bool: ...
 
     def poweroff(self, *nodes: int) -> float:
-        """Cut the power of all these at the same moment; the monotonic time of the cut."""
+        """Cuts the power of all `nodes` together and returns the monotonic time of the cut."""
         ...
 
     def poweron(self, node: int) -> None: ...
 
     def client(self, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
-        """Start a program where the clients live."""
+        """Starts a program on the clients' network."""
         ...
 
     def running(self, node: int) -> bool:
-        """Whether the node's server has a process at all."""
+        """Returns whether the node's server has a process."""
         ...
 
     def log_path(self, node: int) -> Path: ...
 
     def pids(self, node: int) -> list[int]:
-        """All its processes: the server's and its drives'."""
+        """Returns all processes of the node, including its drive processes."""
         ...
 
     def drive(self, node: int, drive: int) -> Path:
-        """Where that drive is; drives are numbered from 1."""
+        """Returns the path of a drive. Drives are numbered from 1."""
         ...
 
 
 class LabEnvironment:
-    """Network namespaces, real ext4 drives, silent cuts, lost page caches."""
+    """A cluster in the laboratory, with network namespaces and ext4 drives that lose their page cache at power-off."""
 
     nodes, credentials = NODES, ROOT_USER
-    description = "laboratory: silent cut, page cache and uncommitted journal lost"
+    description = "laboratory: a power-off sends no FIN or RST and loses the page cache and uncommitted journal"
 
     def __init__(
         self,
@@ -115,7 +114,7 @@ class LabEnvironment:
         extra_env: dict[str, str] | None = None,
         sites: dict[int, str] | None = None,
     ) -> None:
-        """`sites`: the name of each node's site, where there are several."""
+        """`sites` maps each node to its site name, for a cluster with several sites."""
         self.lab = Lab(SERVE, drive_mb=DRIVE_MB, name=name, cwd=str(ROOT), autostart=True)
         path = self.lab.drives.path
         at = {node: f"{site}=" for node, site in (sites or {}).items()}
@@ -174,7 +173,7 @@ class LabEnvironment:
 
 
 def descendants(pid: int) -> list[int]:
-    """A process and all its children's children, by /proc."""
+    """Returns a process and all its descendants."""
     parents: dict[int, list[int]] = {}
     for entry in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError):
@@ -187,7 +186,7 @@ def descendants(pid: int) -> list[int]:
 
 
 def drive_process(pids: list[int], drive: Path) -> int:
-    """The one of these processes that serves a drive; ProcessLookupError when none does."""
+    """Returns the process among `pids` that serves a drive. Raises ProcessLookupError if there is none."""
     path = f"{drive}\0".encode()
     for pid in pids:
         with contextlib.suppress(OSError):
@@ -198,7 +197,7 @@ def drive_process(pids: list[int], drive: Path) -> int:
 
 
 def workers(pids: list[int]) -> list[int]:
-    """Those of these processes that serve clients beside others of their node."""
+    """Returns the worker processes among `pids`."""
     found = []
     for pid in pids:
         with contextlib.suppress(OSError):
@@ -208,7 +207,7 @@ def workers(pids: list[int]) -> list[int]:
 
 
 def tcp_ports(pids: list[int]) -> set[int]:
-    """Local TCP ports of these processes' sockets."""
+    """Returns the local TCP ports of these processes' sockets."""
     inodes = set()
     for pid in pids:
         with contextlib.suppress(OSError):
@@ -231,7 +230,7 @@ _PORTS = itertools.count(12_000 + os.getpid() % 800 * 10)
 
 
 def free_port() -> int:
-    """A port that is free now, and below those that outgoing connections are given: it stays free."""
+    """Returns a free port below the ephemeral range, so that no outgoing connection takes it."""
     for port in itertools.islice(_PORTS, 1000):
         with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
             return port
@@ -239,13 +238,13 @@ def free_port() -> int:
 
 
 class LoopbackEnvironment:
-    """A fault proxy in front of every port and plain directories: no root needed.
+    """A cluster on plain directories with a fault proxy in front of every port. It does not need root.
 
-    HOLDFAST_VOLUMES names each node by its peer port's proxy, so peers meet the proxy too.
+    HOLDFAST_VOLUMES names each node by the proxy of its peer port, so traffic between nodes also uses the proxy.
     """
 
     nodes, credentials = NODES, ROOT_USER
-    description = "loopback proxy: silent cut, but no page cache is lost and no host is rebooted"
+    description = "loopback proxy: a power-off sends no FIN or RST, but keeps the page cache and reboots no host"
 
     def __init__(
         self, command: list[str] | None = None, extra_env: dict[str, str] | None = None
@@ -343,7 +342,7 @@ class LoopbackEnvironment:
     def poweroff(self, *nodes: int) -> float:
         if off := [node for node in nodes if node not in self.processes]:
             raise LabError(f"nodes {off} are powered off")
-        for node in nodes:  # stopped, they send nothing while their sockets are listed
+        for node in nodes:  # so that they send nothing while their sockets are listed
             self.signal(node, signal.SIGSTOP)
         for node in nodes:
             self.proxy.cut(node, tcp_ports(self.pids(node)))
@@ -359,7 +358,7 @@ class LoopbackEnvironment:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         process.wait()
-        wait_until(lambda: not any(start_time(p) for p in pids), 10, f"node {node} to end")
+        wait_until(lambda: not any(start_time(p) for p in pids), 10, f"node {node} to exit")
 
     def poweron(self, node: int) -> None:
         if node in self.processes:
@@ -374,8 +373,12 @@ class LoopbackEnvironment:
 
 
 def choose_environment(name: str = LAB_NAME) -> tuple[ClusterEnvironment, str]:
-    """The best world this machine allows, and why; TEST_WORLD=loopback asks for the lesser."""
-    reason = "asked for" if os.environ.get("TEST_WORLD") == "loopback" else missing_requirement()
+    """Returns the laboratory if it can run, otherwise loopback, with a description. TEST_WORLD forces either."""
+    reason = (
+        "TEST_WORLD=loopback"
+        if os.environ.get("TEST_WORLD") == "loopback"
+        else missing_requirement()
+    )
     if reason is None:
         return LabEnvironment(name), LabEnvironment.description
     if os.environ.get("TEST_WORLD") == "lab":
@@ -388,5 +391,5 @@ def connect(world: ClusterEnvironment, address: tuple[str, int], timeout_s: floa
 
 
 def root_s3(world: ClusterEnvironment, node: int, timeout_s: float = 15.0) -> S3:
-    """An S3 client with the root's credentials on one node."""
+    """Returns an S3 client for one node with the root credentials."""
     return S3(world.s3(node), world.credentials, timeout_s=timeout_s, network=world.network)

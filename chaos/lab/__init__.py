@@ -1,9 +1,8 @@
-"""A power-off laboratory for a storage cluster on ONE Linux machine.
+"""The power-off laboratory: simulates a cluster's hosts, network and drives on one Linux machine.
 
-Every node is a network namespace with its own address, hosts file and N virtual drives (real ext4
-on a loop device whose backing file is served by vdisk.py, so I/O errors, hangs and delays can be
-injected *below* the file system).  No container engine and no third-party Python: root, `ip`,
-`nft`, `mkfs.ext4`, `losetup`, and a kernel with veth, bridge, tun, loop, ext4 and fuse.
+Each node is a network namespace with its own address, hosts file and virtual drives. A drive is ext4 on a loop
+device whose backing file vdisk.py serves, so I/O errors, hangs and delays are injected below the file system. It
+needs root, `ip`, `nft`, `mkfs.ext4`, `losetup` and a kernel with veth, bridge, tun, loop, ext4 and fuse.
 
     node1 = 10.231.0.11, node2 = .12, ...   client = 10.231.0.100
 
@@ -13,17 +12,16 @@ injected *below* the file system).  No container engine and no third-party Pytho
         lab.run("client", ["python3", "put.py"], check=True)
         lab.poweron(2)
 
-{node} {name} {ip} {dir} {disks} {nodes} are replaced in the command and in env values.
+{node} {name} {ip} {dir} {disks} {nodes} are substituted in the command and in environment values.
 
-What makes the power-off faithful, in this order: the wire leaves the bridge (nothing escapes, the
-node sees no carrier change); all its processes are stopped, so none sees another die; the drives
-refuse everything and ext4 is shut down without flushing its log (page cache and uncommitted
-journal are gone); SIGKILL; the network stack is deleted, so that no orphaned socket can send a
-FIN later.  A new namespace with the same MAC and IP then behaves as a rebooted host: it answers
-old connections with RST.  `kill -9` alone loses no data and tells every peer: it proves nothing
-about power.
+`kill -9` loses no data and notifies every peer, so a power-off takes these steps instead, in order:
+1. The link is detached from the bridge. No frame escapes, and the node sees no carrier change.
+2. All processes of the node are stopped, so that none sees another exit.
+3. The drives fail all I/O and ext4 shuts down, which loses the page cache and the uncommitted journal.
+4. The processes are killed and the network stack is deleted, so that no orphaned socket sends a FIN.
+At power-on, a new namespace with the same MAC and IP address resets old connections, as a rebooted host does.
 
-By hand: `python -m chaos.lab --help`.
+`python -m chaos.lab --help` describes the command line.
 """
 
 from __future__ import annotations

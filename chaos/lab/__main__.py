@@ -35,7 +35,7 @@ FAULTS += ["replace", "slow", "stats", "wipe"]
 
 
 def reaper(name: str) -> int:
-    """Block until the owner of the lab says it is done, or dies; then clear away."""
+    """Waits for the laboratory's owner, and removes the laboratory if the owner exits without doing so."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     if sys.stdin.buffer.readline() != b"done\n":
         Lab(name=name).down()
@@ -48,7 +48,9 @@ def size_mb(text: str) -> int:
 
 def parser() -> argparse.ArgumentParser:
     common = argparse.ArgumentParser(add_help=False)
-    common.add_argument("--name", default="lab", help="labs of different names run side by side")
+    common.add_argument(
+        "--name", default="lab", help="laboratories with different names can run concurrently"
+    )
     top = argparse.ArgumentParser(
         prog="python -m chaos.lab",
         description=__doc__,

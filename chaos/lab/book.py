@@ -1,7 +1,7 @@
-"""What is known of one laboratory: its state on disk, its lock, its logs, its helper processes.
+"""Stores one laboratory's state on disk and manages its lock, logs and helper processes.
 
-Every handle on a lab (the owner's, a second process's, the command line's) works on the same
-`state.json`; public operations take the lock, re-read the state, act and save it.
+All processes that use a laboratory share its `state.json`. Each public operation takes the lock, reloads the state,
+acts and saves the state.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ SUBNET = "10.231.0"
 
 
 def base_dir() -> Path:
-    """Where images and logs live; POWER_LAB_DIR overrides."""
+    """Returns the directory for images and logs. POWER_LAB_DIR overrides the default."""
     return Path(os.environ.get("POWER_LAB_DIR") or Path(tempfile.gettempdir()) / "holdfast-lab")
 
 
 @dataclasses.dataclass(slots=True, kw_only=True)
 class State:
-    """Everything a second handle needs; keys of nodes are strings as JSON wants them."""
+    """The contents of `state.json`. Node numbers are strings where they are JSON keys."""
 
     nodes: int = 4
     drives: int = 4
@@ -66,7 +66,7 @@ S = TypeVar("S", bound=HasContext)
 
 
 def operation(method: Callable[Concatenate[S, P], R]) -> Callable[Concatenate[S, P], R]:
-    """Public operations exclude each other, also between processes, and are saved."""
+    """Decorates a method so that it runs under the inter-process lock and saves the state afterwards."""
 
     @functools.wraps(method)
     def wrapper(self: S, /, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -80,7 +80,7 @@ def operation(method: Callable[Concatenate[S, P], R]) -> Callable[Concatenate[S,
 
 
 class LabContext:
-    """One lab's folder and state, shared by the fabric, the drives and the power switch."""
+    """One laboratory's directory and state, shared by `Lab`, `Fabric` and `Drives`."""
 
     def __init__(self, name: str, state: State) -> None:
         self.name, self.dir, self.state = name, base_dir() / name, state
@@ -113,7 +113,7 @@ class LabContext:
         return f"hflab-{self.name}-{self.host(host)}"
 
     def all_ns(self) -> list[str]:
-        """This lab's namespaces that exist, whoever made them."""
+        """Returns the existing namespaces of this laboratory, including those that another process created."""
         there = os.listdir("/run/netns") if os.path.isdir("/run/netns") else []
         found = []
         for name in there:
@@ -138,7 +138,7 @@ class LabContext:
     # -- state and lock
 
     def load(self) -> bool:
-        """Take over the saved state; False when there is none."""
+        """Loads the saved state. Returns False if there is none."""
         try:
             self.state = State(**json.loads((self.dir / "state.json").read_text()))
         except (OSError, ValueError):
@@ -168,7 +168,7 @@ class LabContext:
                     os.close(self._file)
 
     def mark(self, host: int | str, text: str) -> None:
-        """A line in that host's log, so that faults and the host's own lines are in order."""
+        """Appends a line to the host's log, so that faults appear in order with the host's own output."""
         with open(self.log_path(host), "a") as log:
             log.write(f"=== lab {time.time():.3f} {self.host(host)}: {text}\n")
 
@@ -200,4 +200,4 @@ class LabContext:
                 self.reap()
                 return start_time(helper["pid"]) is None
 
-            wait_until(gone, 5, f"{key} to end")
+            wait_until(gone, 5, f"{key} to exit")

@@ -1,4 +1,4 @@
-"""The virtual drives: real ext4 on a loop device over a file that vdisk.py serves."""
+"""Creates the laboratory's virtual drives (ext4 on a loop device served by vdisk.py) and injects drive faults."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ FIBMAP, FIGETBSZ = 1, 2
 
 
 class Drives:
-    """Drives of one lab, numbered from 1 per node; faults are injected below the file system."""
+    """The drives of one laboratory, numbered from 1 on each node."""
 
     def __init__(self, context: LabContext) -> None:
         self.context = context
 
     def path(self, node: int, drive: int) -> Path:
-        """Where the node finds that drive."""
+        """Returns the drive's mount point."""
         return self.context.dir / "disks" / f"node{node}" / f"disk{drive}"
 
     def _key(self, node: int, drive: int) -> str:
@@ -52,7 +52,7 @@ class Drives:
     def _image(self, node: int, drive: int) -> Path:
         return self.context.dir / "images" / (self._fuse_dir(node, drive).name + ".img")
 
-    # -- life of a drive
+    # -- life cycle
 
     def make_all(self, node: int) -> None:
         if not self.context.state.drives:
@@ -78,7 +78,7 @@ class Drives:
         self._ask(node, do="attach", mountpoint=str(fuse), image=image_path)
 
     def mount(self, node: int, drive: int) -> None:
-        """Attach and mount (the journal is replayed); a dead drive leaves a read-only stub."""
+        """Attaches and mounts the drive, replaying its journal. Mounts a read-only stub if that fails."""
         path, key = str(self.path(node, drive)), self._key(node, drive)
         self._send_faults(node, drive)
         loop = ""
@@ -98,9 +98,9 @@ class Drives:
             self.context.mark(node, f"drive {drive} could not be mounted")
 
     def lose_page_cache(self, node: int, drive: int) -> None:
-        """Nothing more reaches the drive, and what only the page cache holds is gone.
+        """Blocks all further I/O to the drive and discards data that is only in the page cache.
 
-        The device goes first: a hung drive would block the ioctl (it writes a superblock).
+        The device is failed first because the ioctl writes a superblock and would block on a hung drive.
         """
         self.context.state.faults.get(self._key(node, drive), {}).pop("hang", None)
         fuse = str(self._fuse_dir(node, drive))
@@ -140,7 +140,7 @@ class Drives:
             yield from (os.path.join(folder, n) for n in names)
 
     def drop_caches(self, node: int, drive: int) -> None:
-        """Write back and forget clean pages, so that the next read reaches the device."""
+        """Flushes the drive's files and evicts their pages, so that the next read reaches the device."""
         for path in self._files(node, drive):
             with contextlib.suppress(OSError):
                 fd = os.open(path, os.O_RDONLY)
@@ -152,36 +152,36 @@ class Drives:
 
     @operation
     def fail(self, node: int, drive: int, what: str = "all", probability: float = 1.0) -> None:
-        """EIO below the file system; cached file data is forgotten first."""
+        """Evicts cached file data, then fails block requests with EIO."""
         self.drop_caches(node, drive)
         self._fault(node, drive, fail=what, probability=probability)
 
     @operation
     def fail_writes(self, node: int, drive: int, count: int = 1) -> None:
-        """EIO for the next block writes, so many; then the drive is well again."""
+        """Fails the next `count` block writes with EIO."""
         self._fault(node, drive, fail_writes=count)
         self.context.state.faults[self._key(node, drive)].pop("fail_writes")
 
     @operation
     def slow(self, node: int, drive: int, ms: float = 0, mb_per_s: float = 0) -> None:
-        """Each block request takes `ms` longer (one at a time per drive), or a throughput cap."""
+        """Delays each block request by `ms` (one at a time per drive), or limits throughput."""
         rate = {"bytes_per_s": mb_per_s * 1e6} if mb_per_s else {}
         self._fault(node, drive, slow_ms=ms, **rate)
 
     @operation
     def hang(self, node: int, drive: int, what: str = "all") -> None:
-        """Block requests wait, their processes in D state, until ok() or a power-off."""
+        """Blocks I/O requests, with their processes in D state, until `ok()` or a power-off."""
         self.drop_caches(node, drive)
         self._fault(node, drive, hang=what)
 
     @operation
     def lie(self, node: int, drive: int) -> None:
-        """Writes are acknowledged and thrown away."""
+        """Makes the drive acknowledge writes but discard them."""
         self._fault(node, drive, lie=True)
 
     @operation
     def ok(self, node: int, drive: int) -> None:
-        """Clear all faults; a file system that has shut itself down is mounted anew."""
+        """Clears all faults and remounts a file system that has shut down."""
         had = self.context.state.faults.pop(self._key(node, drive), {})
         self._send_faults(node, drive)
         self.context.mark(node, f"drive {drive} ok")
@@ -192,7 +192,7 @@ class Drives:
             self.mount(node, drive)
 
     def _has_shut_down(self, node: int, drive: int) -> bool:
-        """As ext4 does for good after one failed write to its journal; its mount flags do not say so."""
+        """Returns whether ext4 has shut down after a failed journal write. The mount flags do not show this."""
         probe = self.path(node, drive) / ".lab-probe"
         try:
             probe.touch()
@@ -203,18 +203,18 @@ class Drives:
 
     @operation
     def readonly(self, node: int, drive: int) -> None:
-        """EROFS; while writers exist by the way ext4 itself takes after an error."""
+        """Makes the file system read-only. If files are open for writing, triggers an ext4 error to do so."""
         path = self.path(node, drive)
         sh("mount", "-o", "remount,ro", str(path), check=False)
         if os.statvfs(path).f_flag & os.ST_RDONLY == 0:  # busy: writers exist
             with contextlib.suppress(OSError):
                 loop = Path(self.context.state.loops[self._key(node, drive)]).name
                 Path(f"/sys/fs/ext4/{loop}/trigger_fs_error").write_text("lab")
-        self._fault(node, drive, readonly=True)  # so that ok() mounts it anew
+        self._fault(node, drive, readonly=True)  # so that ok() remounts it
 
     @operation
     def full(self, node: int, drive: int, leave: int = 0) -> int:
-        """Fill the drive but for `leave` bytes; returns the bytes taken."""
+        """Fills the drive until `leave` bytes are free. Returns the size of the filler file."""
         filler = self.path(node, drive) / ".lab-filler"
         with open(filler, "ab") as handle:
             step = 1 << 24
@@ -235,13 +235,13 @@ class Drives:
 
     @operation
     def free(self, node: int, drive: int) -> None:
-        """Undo full()."""
+        """Reverses `full()`."""
         (self.path(node, drive) / ".lab-filler").unlink(missing_ok=True)
         self.context.mark(node, f"drive {drive} free")
 
     @operation
     def wipe(self, node: int, drive: int) -> None:
-        """Delete every file; running processes keep what they have open."""
+        """Deletes every file. Running processes keep the files that they have open."""
         for entry in os.scandir(self.path(node, drive)):
             if entry.name == "lost+found":
                 continue
@@ -253,7 +253,7 @@ class Drives:
 
     @operation
     def replace(self, node: int, drive: int) -> None:
-        """Hot swap: files open on the old drive fail, the path shows a new empty drive."""
+        """Hot-swaps the drive for an empty one. I/O on files that are open on the old drive fails."""
         key = self._key(node, drive)
         if self.context.powered(node):
             self.lose_page_cache(node, drive)
@@ -275,7 +275,7 @@ class Drives:
 
     @operation
     def flip(self, node: int, drive: int, name: str, offset: int = -1, bit: int = 0) -> int:
-        """Flip one bit of a file (by default in its middle byte), leaving its times as they are."""
+        """Flips one bit of a file (by default in its middle byte) and preserves the file's timestamps."""
         path = self._file(node, drive, name)
         was = path.stat()
         offset = was.st_size // 2 if offset < 0 else offset
@@ -291,7 +291,7 @@ class Drives:
 
     @operation
     def badsector(self, node: int, drive: int, name: str) -> None:
-        """Make exactly this file's blocks unreadable until they are written again."""
+        """Makes this file's blocks unreadable until they are written again."""
         with open(self._file(node, drive, name), "rb") as handle:
             fd = handle.fileno()
             os.fsync(fd)
@@ -307,7 +307,7 @@ class Drives:
         self._fault(node, drive, bad=known + bad)
 
     def stats(self, node: int, drive: int) -> dict[str, int]:
-        """Counters of block requests: read, write, fsync, errors."""
+        """Returns the block request counters: read, write, fsync and errors."""
         counters: dict[str, int] = self._ask(node, do="stats")["stats"][
             str(self._fuse_dir(node, drive))
         ]

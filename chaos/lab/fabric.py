@@ -1,7 +1,6 @@
-"""The network: a namespace per host, one bridge, and what can be done to the wires.
+"""Builds the laboratory's network (one namespace per host, one bridge) and injects network faults.
 
-The bridge lives in a namespace of its own; nothing is added to the root network namespace and no
-traffic can leave the laboratory.
+The bridge has its own namespace, so the root namespace is unchanged and no traffic can leave the laboratory.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ def _port(host: int | str) -> str:
 
 
 class Fabric:
-    """Hosts and wires of one lab; hosts are node numbers from 1 and "client"."""
+    """The network of one laboratory. A host is a node number, from 1, or "client"."""
 
     def __init__(self, context: LabContext) -> None:
         self.context = context
@@ -44,9 +43,9 @@ class Fabric:
         self.add_host("client")
 
     def add_host(self, host: int | str) -> None:
-        """A namespace with an empty network stack, wired to the bridge, MAC and IP fixed."""
+        """Creates the host's namespace with fixed MAC and IP addresses and connects it to the bridge."""
         context, netns, port = self.context, self.context.ns(host), _port(host)
-        slow = context.state.slow.pop(str(host), None)  # its relay went with the power
+        slow = context.state.slow.pop(str(host), None)  # the power-off stopped its relay
         number = 100 if host == "client" else 10 + int(host)
         etc = Path("/etc/netns") / netns
         etc.mkdir(parents=True, exist_ok=True)
@@ -72,19 +71,19 @@ class Fabric:
             self._slow(int(host), slow)
 
     def remove_host(self, node: int) -> None:
-        """Orphaned sockets of a dead host must not retransmit a FIN later: the stack goes too."""
+        """Deletes the node's network stack, so that its orphaned sockets cannot retransmit a FIN later."""
         sh("ip", "-n", self.context.ns("fabric"), "link", "del", f"n{node}")
         sh("ip", "netns", "del", self.context.ns(node))
 
     def wire(self, host: int | str, connected: bool) -> None:
-        """Join or leave the bridge.  The host's own carrier stays up: it notices nothing."""
+        """Attaches the host to the bridge or detaches it. The host sees no carrier change."""
         port = _port(host) if str(host) not in self.context.state.slow else f"s{host}"
         role = ["master", "br0"] if connected else ["nomaster"]
         sh("ip", "-n", self.context.ns("fabric"), "link", "set", port, *role)
 
     @operation
     def unplug(self, node: int) -> None:
-        """Cable out; processes keep running."""
+        """Disconnects the node. Its processes keep running."""
         self.context.need(node)
         self.wire(node, False)
         self.context.state.unplugged.append(node)
@@ -110,7 +109,7 @@ class Fabric:
 
     @operation
     def partition(self, spec: str) -> None:
-        """'1,2|3,4' drops both ways; '1>3' drops only what 1 sends to 3; '*' = all others."""
+        """Adds a partition. '1,2|3,4' drops both directions, '1>3' only from 1 to 3, and '*' means all other hosts."""
         sign = ">" if ">" in spec else "|"
         left_text, _, right_text = spec.partition(sign)
         right_first = self._group(right_text, set()) if left_text.strip() == "*" else set()
@@ -123,7 +122,7 @@ class Fabric:
 
     @operation
     def heal(self) -> None:
-        """Remove all partitions."""
+        """Removes all partitions."""
         self.context.state.partitions = []
         self._apply_partitions()
 
@@ -149,13 +148,15 @@ class Fabric:
         fabric = self.context.ns("fabric")
         sh("ip", "netns", "exec", fabric, "nft", "-f", "-", stdin="\n".join(lines))
 
-    # -- slow wires
+    # -- slow links
 
     @operation
     def slow(
         self, node: int, delay: float = 0, jitter: float = 0, loss: float = 0, rate: float = 0
     ) -> None:
-        """Milliseconds, milliseconds, per cent, Mbit/s (0 = unlimited); for each direction."""
+        """Degrades both directions of a link: delay and jitter in ms, loss in percent, rate in Mbit/s (0:
+        unlimited).
+        """
         self.context.need(node)
         self._slow(node, {"delay": delay, "jitter": jitter, "loss": loss, "rate": rate})
         self.context.mark(node, f"slow link {self.context.state.slow[str(node)]}")

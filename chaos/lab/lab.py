@@ -1,4 +1,4 @@
-"""The laboratory as a whole: building it, its hosts' power and processes, clearing it away."""
+"""Sets up and removes a laboratory, and controls the power and processes of its nodes."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ TOOLS = {
     "mkfs.ext4": "e2fsprogs",
     "e2fsck": "e2fsprogs",
 }
-ROOT = HERE.parents[1]  # where the package `chaos` lies: the reaper is a module of it
+ROOT = HERE.parents[1]  # contains the `chaos` package, which the reaper process imports
 
 
 def missing_requirement() -> str | None:
-    """Why the laboratory cannot run here, in one sentence; None when it can."""
+    """Returns the reason why the laboratory cannot run on this machine, or None if it can."""
     if sys.platform != "linux":
         return "the laboratory needs Linux"
     if os.geteuid():
@@ -55,18 +55,18 @@ def missing_requirement() -> str | None:
     try:
         sh("ip", "netns", "add", probe)
     except LabError as error:
-        return f"no network namespaces: {error}"
+        return f"cannot create network namespaces: {error}"
     sh("ip", "netns", "del", probe, check=False)
     return None
 
 
 class Lab:
-    """A lab of nodes numbered from 1; `fabric` has the wires, `drives` the drives.
+    """A laboratory of nodes numbered from 1. `fabric` controls the network and `drives` the drives.
 
-    Leaving the `with` block, down(), or the death of the process that owns the Lab (a small
-    reaper process watches it) removes processes, mounts, loop devices and namespaces; whatever a
-    crash still left is removed by the next up() of that name.  Only processes found inside the
-    lab's own namespaces, and helpers recorded with pid and start time, are ever signalled.
+    Leaving the `with` block, `down()` or the exit of the owning process (which a reaper process watches) removes
+    processes, mounts, loop devices and namespaces. The next `up()` with the same name removes anything that a crash
+    left. Signals go only to processes in the laboratory's namespaces and to helpers recorded with their PID and
+    start time.
     """
 
     def __init__(
@@ -97,10 +97,10 @@ class Lab:
 
     @classmethod
     def attach(cls, name: str = "lab") -> Lab:
-        """A handle on a lab that is already up (what every command of the CLI uses)."""
+        """Returns a handle on a laboratory that is already running."""
         lab = cls(name=name, keep=True)
         if not lab.context.load():
-            raise LabError(f"no lab named {name!r} is up")
+            raise LabError(f"no laboratory named {name!r} is running")
         return lab
 
     def __enter__(self) -> Lab:
@@ -132,7 +132,7 @@ class Lab:
             (self.context.dir / sub).mkdir(parents=True, exist_ok=True)
         for log in (self.context.dir / "logs").glob("*.log"):
             log.unlink()
-        if not self.keep:  # the reaper outlives us only long enough to clean up
+        if not self.keep:  # the reaper cleans up if this process exits first
             argv = [sys.executable, "-P", "-m", "chaos.lab", "_reaper", self.context.name]
             self._reaper = subprocess.Popen(
                 argv, cwd=ROOT, stdin=subprocess.PIPE, start_new_session=True
@@ -154,7 +154,7 @@ class Lab:
         self._destroy()
 
     def _destroy(self) -> None:
-        """Remove everything of this name, whether or not this object created it."""
+        """Removes all resources of this laboratory name, including those that another process created."""
         context = self.context
         context.load()
         if self._reaper and self._reaper.stdin:
@@ -195,7 +195,7 @@ class Lab:
                 return
             time.sleep(0.02)
 
-    # -- reaching the hosts
+    # -- access to hosts
 
     @property
     def nodes(self) -> range:
@@ -208,11 +208,11 @@ class Lab:
         return self.context.log_path(host)
 
     def netns(self, host: int | str) -> contextlib.AbstractContextManager[None]:
-        """The calling thread's new sockets belong to that host."""
+        """Returns a context in which the calling thread creates its sockets on `host`."""
         return in_netns(self.context.ns(host))
 
     def popen(self, host: int | str, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
-        """Start a program on a host (it dies with that host's power)."""
+        """Starts a program on a host. A power-off of that host kills it."""
         if host != "client":
             host = int(str(host).removeprefix("node"))
             self.context.need(host)
@@ -239,7 +239,7 @@ class Lab:
     def wait_port(
         self, node: int, port: int, timeout: float = 20, source: int | str = "client"
     ) -> float:
-        """Seconds until a TCP connection from `source` to node:port is accepted."""
+        """Waits until node:port accepts a TCP connection from `source`. Returns the seconds waited."""
         begun = time.monotonic()
 
         def attempt() -> bool:
@@ -285,7 +285,7 @@ class Lab:
             "disks": ":".join(str(self.drives.path(node, d)) for d in self.context.drives),
             "nodes": ",".join(f"node{n}={self.ip(n)}" for n in self.nodes),
         }
-        # A server's own settings come from this lab alone, never from the caller's shell.
+        # Servers must not inherit HOLDFAST_* settings from the caller's shell.
         env = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
         env.update({k: _fill(v, values) for k, v in self.context.state.env.items()})
         return env, values
@@ -319,29 +319,28 @@ class Lab:
 
     @operation
     def poweron(self, node: int) -> None:
-        """New network stack, drives mounted (journal replay), command run."""
+        """Creates a new network stack, mounts the drives (replaying their journals) and starts the command."""
         self.context.need(node, power=False)
         self._power_up(node, run=True)
 
     @operation
     def start(self, node: int) -> None:
-        """Run the command again on a node that has power."""
+        """Restarts the command on a node that is powered on."""
         self.context.need(node)
         self._start(node)
 
     @operation
     def poweroff(self, *nodes: int) -> float:
-        """Cut the power of these nodes at once; returns the monotonic time right after the wires were cut.
+        """Cuts the power of all `nodes` together. Returns the monotonic time just after their links were cut.
 
-        The wires first, then the page cache, then the processes, then the network stack: peers
-        receive no FIN, no RST, no ARP, and their sockets stay ESTABLISHED.
+        Peers receive no FIN, RST or ARP, and their sockets stay ESTABLISHED. The package docstring lists the steps.
         """
         for node in nodes:
             self.context.need(node)
         for node in nodes:
             self.fabric.wire(node, False)  # from here on no frame escapes
         cut = time.monotonic()
-        for _ in range(3):  # nobody runs to see the others die
+        for _ in range(3):  # so that no process sees another exit
             for node in nodes:
                 signal_pids(self.pids(node), signal.SIGSTOP)
         for node in nodes:
@@ -350,7 +349,7 @@ class Lab:
 
     def _end_of_power(self, node: int) -> None:
         for drive in self.context.drives:
-            self.drives.lose_page_cache(node, drive)  # what was not synced is gone
+            self.drives.lose_page_cache(node, drive)  # unsynced data is lost
         self._kill(node, signal.SIGKILL)
         for drive in self.context.drives:
             self.drives.unmount(node, drive)
@@ -372,11 +371,11 @@ class Lab:
             return not pids and all(has_ended(pid) for pid in known)
 
         signal_pids(list(known), sig)
-        wait_until(gone, timeout_s, f"processes of node {node} to end")
+        wait_until(gone, timeout_s, f"processes of node {node} to exit")
 
     @operation
     def kill(self, node: int) -> None:
-        """SIGKILL with the link up: FIN and RST do reach the peers, the page cache stays."""
+        """Sends SIGKILL with the link up. Peers receive FIN or RST, and the page cache is kept."""
         self.context.need(node)
         self._kill(node, signal.SIGKILL)
         self.context.mark(node, "killed")
@@ -389,7 +388,7 @@ class Lab:
 
     @operation
     def hang(self, node: int, host: bool = False) -> None:
-        """Stop all processes; with host=True the kernel falls silent as well."""
+        """Stops all processes of the node. With `host`, its kernel also stops responding."""
         self.context.need(node)
         if host:
             self.fabric.wire(node, False)

@@ -1,10 +1,4 @@
-"""Slow wires: a user-space netem between two tap devices.
-
-Kernels are often built without tc-netem.  A tap also makes the kernel finish checksums and
-segmentation, so real frames of at most one MTU are delayed.
-
-Run as a script (standard library only): python -I -S relay.py TAP_A TAP_B CONFIG.json
-"""
+"""Simulates a slow link by relaying frames between two tap devices, like tc-netem in user space."""
 
 from __future__ import annotations
 
@@ -23,9 +17,7 @@ from pathlib import Path
 
 
 def relay_main(tap_a: str, tap_b: str, config: str) -> None:
-    """Copy frames between two tap devices with delay, jitter, loss and a rate limit.
-    (tc-netem is often not built into small kernels; a tap also makes the kernel finish
-    checksums and segmentation, so real frames of at most one MTU are delayed.)"""
+    """Copies frames between two tap devices with delay, jitter, loss and a rate limit."""
     taps = []
     for name in (tap_a, tap_b):
         fd = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)

@@ -1,4 +1,4 @@
-"""Thin wrappers over the kernel's tools: commands, namespaces, processes, mounts."""
+"""Wraps the Linux facilities that the laboratory uses: commands, namespaces, processes and mounts."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ libc = ctypes.CDLL(None, use_errno=True)
 
 
 class LabError(RuntimeError):
-    """The laboratory was asked for something it cannot do; the text says what."""
+    """A test environment could not perform the requested operation."""
 
 
 def sh(*argv: str, check: bool = True, stdin: str | None = None) -> str:
-    """Run a command and return its output; with `check`, a failure raises LabError."""
+    """Runs a command and returns its output. With `check`, raises LabError if it fails."""
     done = subprocess.run(argv, input=stdin, text=True, capture_output=True)
     if check and done.returncode:
         raise LabError(f"{' '.join(argv)}: rc={done.returncode}: {done.stderr.strip()}")
@@ -35,7 +35,7 @@ def ip_batch(netns: str, lines: list[str]) -> None:
 
 
 def start_time(pid: int) -> str | None:
-    """Field 22 of /proc/PID/stat: with it a recycled pid is never mistaken for ours."""
+    """Returns the start time of a running process (field 22 of /proc/PID/stat), which detects a reused PID."""
     try:
         rest = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     except OSError:
@@ -44,7 +44,7 @@ def start_time(pid: int) -> str | None:
 
 
 def wait_until(test: Callable[[], T], timeout_s: float, what: str, step_s: float = 0.005) -> T:
-    """The first true value of `test`; LabError once `timeout_s` seconds have passed."""
+    """Returns the first true value of `test`. Raises LabError after `timeout_s` seconds."""
     end = time.monotonic() + timeout_s
     while not (value := test()):
         if time.monotonic() > end:
@@ -54,7 +54,7 @@ def wait_until(test: Callable[[], T], timeout_s: float, what: str, step_s: float
 
 
 def pids_in_netns(netns: str) -> list[int]:
-    """Processes in the named namespace (by construction all started by the lab)."""
+    """Returns the processes in the namespace, all of which the laboratory started."""
 
     def key(path: str) -> tuple[int, int]:
         info = os.stat(path)
@@ -80,10 +80,10 @@ def signal_pids(pids: list[int], sig: int) -> None:
 
 
 def has_ended(pid: int) -> bool:
-    """Whether all of a process is over, its files and sockets closed.
+    """Returns whether a process has exited and closed its files and sockets.
 
-    A dying process leaves its namespaces before it closes its files: by pids_in_netns() alone a
-    node would seem to have ended while its port is still listening.
+    An exiting process leaves its namespaces before it closes its files, so `pids_in_netns()` can be empty while the
+    node's port is still listening.
     """
     try:
         process = os.pidfd_open(pid)
@@ -96,7 +96,7 @@ def has_ended(pid: int) -> bool:
 
 
 def mounts_below(folder: Path) -> list[str]:
-    """Mount points at and below a folder, innermost last mounted first."""
+    """Returns the mount points at and below a directory, most recently mounted first."""
     prefix = str(folder) + "/"
     rows = [line.split()[1] for line in Path("/proc/self/mounts").read_text().splitlines()]
     return [m for m in rows if m == str(folder) or m.startswith(prefix)][::-1]
@@ -104,9 +104,9 @@ def mounts_below(folder: Path) -> list[str]:
 
 @contextlib.contextmanager
 def in_netns(netns: str) -> Iterator[None]:
-    """Put the CALLING THREAD into a namespace: sockets it creates belong there.
+    """Moves the calling thread into a network namespace, where it then creates its sockets.
 
-    Threads of C libraries such as gRPC do not follow; start those with Lab.popen.
+    Threads of C libraries such as gRPC do not follow. Start such clients with `Lab.popen`.
     """
 
     def enter(path: str) -> None:

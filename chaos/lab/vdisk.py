@@ -1,10 +1,10 @@
-"""Virtual drives: a minimal FUSE server with faults below the file system.
+"""A minimal FUSE server that backs the virtual drives and injects block-level faults.
 
-One process per node serves one file, `disk`, per mount point.  A loop device with direct I/O sits
-on that file, so every block request of ext4 passes through VDisk.serve().  The image outlives a
-power-off: what ext4 had written here before the cut is what the drive held.
+One process per node serves one file, `disk`, per mount point. A loop device with direct I/O uses that file, so
+every block request of ext4 passes through `VDisk.serve()`. The image survives a power-off with the data that ext4
+wrote before it.
 
-Run as a script with the path of a unix socket (standard library only: python -I -S vdisk.py PATH).
+Run as a script (standard library only): python -I -S vdisk.py UNIX_SOCKET_PATH
 """
 
 from __future__ import annotations
@@ -111,7 +111,7 @@ class VDisk(threading.Thread):
             if not self.faults.get("lie"):
                 os.pwrite(self.image, data[:count], offset)
             return struct.pack("<II", count, 0)
-        if op == 20:  # FSYNC: the image outlives a "power-off"
+        if op == 20:  # FSYNC: nothing to do, because the image survives a simulated power-off
             self.inject("fsync", 0, 0)
             return b""
         if op in (18, 25, 34, 38):  # RELEASE, FLUSH, ACCESS, DESTROY
@@ -142,12 +142,12 @@ class VDisk(threading.Thread):
 
 
 def vdisk_main(sock_path: str) -> None:
-    """Serve disks as told over a unix socket: one JSON request per connection."""
+    """Serves control requests on a Unix socket, one JSON request per connection."""
     libc.prctl(57, 1, 0, 0, 0)  # PR_SET_IO_FLUSHER: never wait for our own writeback
     listener = socket.socket(socket.AF_UNIX)
     listener.bind(f"{sock_path}.new")
     listener.listen(8)
-    os.rename(f"{sock_path}.new", sock_path)  # whoever sees it can connect
+    os.rename(f"{sock_path}.new", sock_path)  # the path appears only once it accepts connections
     disks: dict[str, VDisk] = {}
     while True:
         peer, _ = listener.accept()
