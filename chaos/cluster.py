@@ -12,11 +12,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from chaos.environments import ROOT, ClusterEnvironment, root_s3
+from chaos.http_client import TransportError
 from chaos.lab import LabError
 from chaos.ledger import value
 from chaos.observer import CLOSED, Observer, samples, wait_for
-from chaos.wire import WireError
-from chaos.world import ROOT, ClusterEnvironment, root_s3
 
 START_S = 90.0  # allows for a busy machine
 REPAIR_S = 180.0
@@ -47,15 +47,15 @@ class Cluster:
             text=True,
         )
 
-    def ledger(self, verb: str, nodes: list[int], journal: str, *argv: str) -> Any:
-        process = self.start_ledger(verb, nodes, journal, *argv)
+    def ledger(self, command: str, nodes: list[int], journal: str, *argv: str) -> Any:
+        process = self.start_ledger(command, nodes, journal, *argv)
         return finish(process)
 
     def start_ledger(
-        self, verb: str, nodes: list[int], journal: str, *argv: str
+        self, command: str, nodes: list[int], journal: str, *argv: str
     ) -> subprocess.Popen[str]:
         common = ["--endpoints", self.endpoints(nodes), "--journal", str(self.tmp / journal)]
-        return self.program("ledger", verb, *common, "--prefix", f"{journal}/", *argv)
+        return self.program("ledger", command, *common, "--prefix", f"{journal}/", *argv)
 
     def wait_for_writes(self, nodes: list[int], writes: int = 50) -> None:
         """Waits until `nodes` have acknowledged `writes` more writes."""
@@ -82,16 +82,16 @@ class Cluster:
             try:
                 path = f"/{BUCKET}/{key}"
                 return s3.call("PUT", path, body=value(key, version, size)).status
-            except WireError:
+            except TransportError:
                 return 0
 
     def get(self, node: int, key: str, timeout_s: float = 15.0) -> tuple[int, bytes]:
         with root_s3(self.world, node, timeout_s) as s3:
             try:
-                answer = s3.call("GET", f"/{BUCKET}/{key}")
-            except WireError as error:
+                response = s3.call("GET", f"/{BUCKET}/{key}")
+            except TransportError as error:
                 return 0, str(error).encode()
-            return answer.status, answer.body
+            return response.status, response.body
 
     def ready(self) -> bool:
         now = time.monotonic()
@@ -99,20 +99,20 @@ class Cluster:
         self.missing_since = {n: self.missing_since.get(n, now) for n in missing}
         for node, since in self.missing_since.items():
             if now - since > 5.0:  # a process that was just started may not be visible yet
-                said = self.world.log_path(node).read_text(errors="replace")[-3000:]
-                raise LabError(f"the server of node {node} exited; its log ends with:\n{said}")
+                output = self.world.log_path(node).read_text(errors="replace")[-3000:]
+                raise LabError(f"the server of node {node} exited; its log ends with:\n{output}")
         return all(self.observer.healthy(n) for n in self.world.nodes)
 
     def locks_are_redundant(self) -> bool:
         """Returns whether all lock servers are in service. A restarted node accepts writes a few seconds earlier."""
         try:
-            said = [
+            output = [
                 self.observer.s3_get(n, "/health/cluster?maintenance=true")
                 for n in self.powered_nodes()
             ]
-        except WireError:
+        except TransportError:
             return False
-        return not any(b"lock servers are missing" in answer.body for answer in said)
+        return not any(b"lock servers are missing" in response.body for response in output)
 
     def repaired(self) -> bool:
         depths = [

@@ -31,7 +31,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from chaos.wire import S3, Credentials, Response, WireError, endpoint
+from chaos.http_client import Credentials, Response, S3Client, TransportError, endpoint
 
 ABSENT = 0
 MAX_LISTED_FAILURES = 40
@@ -105,7 +105,7 @@ class Worker(threading.Thread):
         self.rng = random.Random(f"{args.seed}/{number}")
         mine = endpoints[number % len(endpoints) :] + endpoints[: number % len(endpoints)]
         self.clients = [
-            S3(endpoint(each), Credentials.from_environment(), timeout_s=args.timeout)
+            S3Client(endpoint(each), Credentials.from_environment(), timeout_s=args.timeout)
             for each in (mine if args.failover else mine[:1])
         ]
         self.slots = [
@@ -143,14 +143,16 @@ class Worker(threading.Thread):
         while tries < len(self.clients):
             tries += 1
             try:
-                answer = self.clients[0].call(method, f"/{self.args.bucket}/{slot.key}", body=body)
-                if answer.status in ok:
+                response = self.clients[0].call(
+                    method, f"/{self.args.bucket}/{slot.key}", body=body
+                )
+                if response.status in ok:
                     self.done.append(
                         Operation(start=start, end=time.monotonic(), kind=kind, failure=None)
                     )
-                    return answer, tries
-                failure = f"{answer.status} {answer.body[:200].decode(errors='replace')}"
-            except WireError as error:
+                    return response, tries
+                failure = f"{response.status} {response.body[:200].decode(errors='replace')}"
+            except TransportError as error:
                 failure = str(error)
             self.clients.append(self.clients.pop(0))  # later requests also use the next endpoint
         self.done.append(Operation(start=start, end=time.monotonic(), kind=kind, failure=failure))
@@ -163,15 +165,15 @@ class Worker(threading.Thread):
             slot.last += 1
             version, method, ok = slot.last, "PUT", {200}
             body = value(slot.key, version, slot.size)
-        answer, tries = self._call(method.lower(), method, slot, body, ok)
-        if answer is not None:
+        response, tries = self._call(method.lower(), method, slot, body, ok)
+        if response is not None:
             slot.acked(version)
-        if answer is None or tries > 1:  # a failed attempt may still take effect later
+        if response is None or tries > 1:  # a failed attempt may still take effect later
             slot.outcome_unknown(version)
 
     def read(self, slot: KeyState) -> None:
-        answer, _ = self._call("get", "GET", slot, b"", {200, 404})
-        if answer is not None and (complaint := slot.check_read(answer.status, answer.body)):
+        response, _ = self._call("get", "GET", slot, b"", {200, 404})
+        if response is not None and (complaint := slot.check_read(response.status, response.body)):
             self.wrong.append(f"{time.monotonic():.3f} {slot.key}: {complaint}")
 
 
@@ -276,19 +278,21 @@ def verify(args: argparse.Namespace) -> dict[str, Any]:
     mutex = threading.Lock()
 
     def work(share: list[tuple[int, list[Any]]], address: tuple[str, int]) -> None:
-        with S3(address, Credentials.from_environment(), timeout_s=args.timeout) as s3:
+        with S3Client(address, Credentials.from_environment(), timeout_s=args.timeout) as s3:
             for _, (key, size, last, possible, unknown) in share:
                 slot = KeyState(
                     key=key, size=size, last=last, possible=set(possible), unknown=set(unknown)
                 )
                 complaint = failure = None
                 try:
-                    answer = s3.call("GET", f"/{args.bucket}/{key}")
-                    if answer.status in (200, 404):
-                        complaint = slot.check_read(answer.status, answer.body)
+                    response = s3.call("GET", f"/{args.bucket}/{key}")
+                    if response.status in (200, 404):
+                        complaint = slot.check_read(response.status, response.body)
                     else:
-                        failure = f"{answer.status} {answer.body[:200].decode(errors='replace')}"
-                except WireError as error:
+                        failure = (
+                            f"{response.status} {response.body[:200].decode(errors='replace')}"
+                        )
+                except TransportError as error:
                     failure = str(error)
                 with mutex:
                     narrowed.append(slot)

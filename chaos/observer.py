@@ -8,8 +8,8 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from chaos.wire import Response, UnexpectedResponse, WireError
-from chaos.world import ClusterEnvironment, connect
+from chaos.environments import ClusterEnvironment, connect
+from chaos.http_client import Response, TransportError, UnexpectedResponse
 
 T = TypeVar("T")
 OPEN, CLOSED = 2, 0
@@ -26,9 +26,9 @@ def samples(text: str, name: str) -> list[tuple[dict[str, str], float]]:
     return found
 
 
-def require(answer: Response, fine: bool) -> None:
+def require(response: Response, fine: bool) -> None:
     if not fine:
-        raise UnexpectedResponse(str(answer))
+        raise UnexpectedResponse(str(response))
 
 
 class Observer:
@@ -48,19 +48,19 @@ class Observer:
     def healthy(self, node: int, what: str = "ready/write") -> bool:
         try:
             return self.s3_get(node, f"/health/{what}", 3.0).status == 200
-        except WireError:
+        except TransportError:
             return False
 
     def metrics(self, node: int) -> str:
-        answer = self.s3_get(node, "/metrics")
-        require(answer, answer.status == 200)
-        return answer.body.decode()
+        response = self.s3_get(node, "/metrics")
+        require(response, response.status == 200)
+        return response.body.decode()
 
     def breakers(self, node: int, peer: int) -> dict[str, int]:
         """Returns the state of the node's circuit breakers for a peer, by class. Empty if the node does not respond."""
         try:
             text = self.metrics(node)
-        except WireError:
+        except TransportError:
             return {}
         name = self.world.peer(peer)
         rows = samples(text, "holdfast_breaker_state")
@@ -74,7 +74,7 @@ class Observer:
         """Returns the sum of a gauge's samples, or None if the node does not respond."""
         try:
             return sum(value for _, value in samples(self.metrics(node), name))
-        except WireError:
+        except TransportError:
             return None
 
     # -- the console
@@ -102,22 +102,22 @@ class Observer:
         """Logs in with the root credentials and returns the session cookie."""
         root = self.world.credentials
         keys = {"access_key": root.access_key, "secret_key": root.secret_key}
-        answer = self.console(node, "POST", "/api/login", keys, timeout_s)
-        require(answer, answer.status in (200, 204))
-        cookie = answer.headers.get("set-cookie", "").partition(";")[0]
-        require(answer, bool(cookie))
+        response = self.console(node, "POST", "/api/login", keys, timeout_s)
+        require(response, response.status in (200, 204))
+        cookie = response.headers.get("set-cookie", "").partition(";")[0]
+        require(response, bool(cookie))
         return cookie
 
     def api(self, node: int, target: str, timeout_s: float = 5.0) -> Any:
         """Returns a JSON response of the console API. Logs in once per node."""
         if node not in self.cookies:
             self.cookies[node] = self.login(node)
-        answer = self.console(node, "GET", target, None, timeout_s, self.cookies[node])
-        if answer.status == 401:  # a restart may have ended the session
+        response = self.console(node, "GET", target, None, timeout_s, self.cookies[node])
+        if response.status == 401:  # a restart may have ended the session
             self.cookies[node] = self.login(node)
-            answer = self.console(node, "GET", target, None, timeout_s, self.cookies[node])
-        require(answer, answer.status == 200)
-        return json.loads(answer.body)
+            response = self.console(node, "GET", target, None, timeout_s, self.cookies[node])
+        require(response, response.status == 200)
+        return json.loads(response.body)
 
     def census(self, node: int) -> dict[str, Any]:
         """Runs a redundancy scan and returns its result, which includes "objects", "by_shards" and "complete"."""

@@ -60,7 +60,7 @@ class Proxy:
         self._selector = selectors.DefaultSelector()
         self._routes: list[Route] = []
         self._links: set[Link] = set()
-        self._dark: set[int] = set()
+        self._offline: set[int] = set()
         self._inbox: list[Callable[[], None]] = []
         self._mutex = threading.Lock()
         self._wake_in, self._wake_out = socket.socketpair()
@@ -103,7 +103,7 @@ class Proxy:
         """Freezes the connections to the node and those from `own_ports`, the node's local ports."""
 
         def freeze() -> None:
-            self._dark.add(node)
+            self._offline.add(node)
             for link in self._links:
                 if link.route.node == node or link.client_port in own_ports:
                     self._freeze(link, node)
@@ -114,7 +114,7 @@ class Proxy:
         """Resets the node's frozen connections and forwards new ones again."""
 
         def reset() -> None:
-            self._dark.discard(node)
+            self._offline.discard(node)
             for link in [each for each in self._links if node in each.frozen]:
                 self._drop(link, reset=True)
 
@@ -166,7 +166,7 @@ class Proxy:
             each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         link = Link(route, Side(sock), Side(onward, ready=False), address[1])
         self._links.add(link)
-        if route.node in self._dark:
+        if route.node in self._offline:
             link.frozen.add(route.node)
             return
         onward.connect_ex(route.target)

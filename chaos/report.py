@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 import msgspec
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
-from chaos.figures import MANDATORY_LIMITS, MEASUREMENTS
-from chaos.trial import Result
+from chaos.measurements import MANDATORY_LIMITS, MEASUREMENTS
+from chaos.runner import Result
 
 WIDTH, HEIGHT = 720.0, 90.0  # of a plot
 

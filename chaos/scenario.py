@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from chaos.faults import DRIVE_FAULTS, FAULTS, NODE_FAULTS, Fault, Kind
-from chaos.figures import MEASUREMENTS
+from chaos.measurements import MEASUREMENTS
 
 SHIPPED = Path(__file__).with_name("scenarios")
 MAX_BYTES = 64 * 1024
@@ -112,19 +112,19 @@ def read(name: str, decode: Callable[[bytes], str] = bytes.decode) -> Scenario:
 
 def _explain(text: str) -> str:
     """Rewrites a msgspec error so that it starts with the location and suggests valid names."""
-    said, _, place = text.partition(" - at `$")
-    place = place.rstrip("`").replace("[...]", "").strip(".") or "the file"
-    if "Invalid enum value" in said:
-        wrong = said.partition("'")[2].rstrip("'")
+    message, _, location = text.partition(" - at `$")
+    location = location.rstrip("`").replace("[...]", "").strip(".") or "the file"
+    if "Invalid enum value" in message:
+        wrong = message.partition("'")[2].rstrip("'")
         near = difflib.get_close_matches(wrong, list(FAULTS), n=1)
-        return f"{place}: unknown value {wrong!r};" + (
+        return f"{location}: unknown value {wrong!r};" + (
             f"did you mean {near[0]}?" if near else f"valid values: {', '.join(FAULTS)}"
         )
-    if "unknown field" in said:
+    if "unknown field" in message:
         known: dict[str, Any] = {"fault": Fault, "load": Load, "upload": Upload}
-        names = known.get(place, Scenario).__struct_fields__
-        return f"{place}: unknown key {said.partition('unknown field ')[2]}; valid keys: {', '.join(names)}"
-    return f"{place}: {said[:1].lower()}{said[1:]}"
+        names = known.get(location, Scenario).__struct_fields__
+        return f"{location}: unknown key {message.partition('unknown field ')[2]}; valid keys: {', '.join(names)}"
+    return f"{location}: {message[:1].lower()}{message[1:]}"
 
 
 def _check_times(scenario: Scenario) -> list[str]:

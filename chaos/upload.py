@@ -21,7 +21,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from chaos.wire import S3, Credentials, UnexpectedResponse, WireError, endpoint
+from chaos.http_client import Credentials, S3Client, TransportError, UnexpectedResponse, endpoint
 
 MIB = 1 << 20
 
@@ -66,9 +66,11 @@ class Upload:
         self.md5s: dict[int, bytes] = {}
         self.errors: list[str] = []
 
-    def s3(self) -> S3:
+    def s3(self) -> S3Client:
         timeout_s = self.args.timeout
-        return S3(endpoint(self.args.endpoint), Credentials.from_environment(), timeout_s=timeout_s)
+        return S3Client(
+            endpoint(self.args.endpoint), Credentials.from_environment(), timeout_s=timeout_s
+        )
 
     def streamed(self) -> str:
         """Uploads with a single PUT and returns the ETag."""
@@ -82,12 +84,12 @@ class Upload:
 
         with self.s3() as s3:
             length = self.args.size_mb * MIB
-            answer = s3.call("PUT", self.path, (), body(), length=length, on_sent=self.sent)
-        if answer.status != 200:
-            raise WireError(f"{answer.status} {answer.body[:300]!r}")
-        if answer.headers["etag"].strip('"') != digest.hexdigest():
-            raise WireError(f"wrong ETag {answer.headers['etag']}")
-        return answer.headers["etag"]
+            response = s3.call("PUT", self.path, (), body(), length=length, on_sent=self.sent)
+        if response.status != 200:
+            raise TransportError(f"{response.status} {response.body[:300]!r}")
+        if response.headers["etag"].strip('"') != digest.hexdigest():
+            raise TransportError(f"wrong ETag {response.headers['etag']}")
+        return response.headers["etag"]
 
     def sent(self, count: int) -> None:
         self.progress.step(count)
@@ -112,7 +114,7 @@ class Upload:
             for thread in threads:
                 thread.join()
             if self.errors:
-                raise WireError("; ".join(self.errors[:3]))
+                raise TransportError("; ".join(self.errors[:3]))
             rows = "".join(
                 f"<Part><PartNumber>{n}</PartNumber><ETag>{self.etags[n]}</ETag></Part>"
                 for n in sorted(self.etags)
@@ -121,10 +123,10 @@ class Upload:
             ended = s3.expect("POST", self.path, [("uploadId", upload_id)], text.encode())
         self.progress.step()
         if b"<Error>" in ended.body:  # S3 can report an error in a 200 response
-            raise WireError(ended.body[:300].decode())
+            raise TransportError(ended.body[:300].decode())
         expected = hashlib.md5(b"".join(self.md5s[n] for n in sorted(self.md5s))).hexdigest()
         if f"{expected}-{len(starts)}".encode() not in ended.body:
-            raise WireError(f"wrong ETag in {ended.body[:500]!r}")
+            raise TransportError(f"wrong ETag in {ended.body[:500]!r}")
         return f"{expected}-{len(starts)}"
 
     def _parts(self, queue: list[tuple[int, int]], mutex: threading.Lock, upload_id: str) -> None:
@@ -139,7 +141,7 @@ class Upload:
         except OSError as error:
             self.errors.append(f"{time.monotonic():.3f} {error}")
 
-    def _part(self, s3: S3, number: int, start: int, upload_id: str) -> None:
+    def _part(self, s3: S3Client, number: int, start: int, upload_id: str) -> None:
         end = min(start + self.args.part_mb, self.args.size_mb)
         blocks = [mebibyte(self.base, n) for n in range(start, end)]
         digest = hashlib.md5(usedforsecurity=False)
@@ -147,12 +149,12 @@ class Upload:
             digest.update(block)
         query = [("partNumber", str(number)), ("uploadId", upload_id)]
         size = (end - start) * MIB
-        answer = s3.call("PUT", self.path, query, blocks, length=size, on_sent=self.sent)
-        if answer.status != 200:
-            raise WireError(f"part {number}: {answer.status} {answer.body[:300]!r}")
-        if answer.headers["etag"].strip('"') != digest.hexdigest():
-            raise WireError(f"part {number}: wrong ETag {answer.headers['etag']}")
-        self.etags[number], self.md5s[number] = answer.headers["etag"], digest.digest()
+        response = s3.call("PUT", self.path, query, blocks, length=size, on_sent=self.sent)
+        if response.status != 200:
+            raise TransportError(f"part {number}: {response.status} {response.body[:300]!r}")
+        if response.headers["etag"].strip('"') != digest.hexdigest():
+            raise TransportError(f"part {number}: wrong ETag {response.headers['etag']}")
+        self.etags[number], self.md5s[number] = response.headers["etag"], digest.digest()
         self.progress.step()
 
     def put(self) -> dict[str, Any]:
@@ -189,10 +191,10 @@ class Upload:
         failure = None
         try:
             with self.s3() as s3:
-                answer = s3.call("GET", self.path, on_data=take)
-            if answer.status != 200:
-                failure = f"{answer.status} {answer.body[:300]!r}"
-        except WireError as error:
+                response = s3.call("GET", self.path, on_data=take)
+            if response.status != 200:
+                failure = f"{response.status} {response.body[:300]!r}"
+        except TransportError as error:
             failure = str(error)
         if not failure and (number != self.args.size_mb or held):
             failure = f"received {number} MiB and {len(held)} bytes"

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from .book import LabContext, operation
+from .state import LabContext, operation
 from .system import LabError, sh, wait_until
 
 EXT4_IOC_SHUTDOWN = 0x8004587D  # _IOR('X', 125, __u32)
@@ -35,11 +35,11 @@ class Drives:
     def _key(self, node: int, drive: int) -> str:
         return f"{node}.{drive}"
 
-    def _ask(self, node: int, **ask: Any) -> dict[str, Any]:
+    def _request(self, node: int, **request: Any) -> dict[str, Any]:
         with socket.socket(socket.AF_UNIX) as sock:
             sock.settimeout(10)
             sock.connect(str(self.context.dir / "run" / f"vdisk{node}"))
-            sock.sendall(json.dumps(ask).encode() + b"\n")
+            sock.sendall(json.dumps(request).encode() + b"\n")
             answer: dict[str, Any] = json.loads(sock.makefile().readline())
         if "error" in answer:
             raise LabError(f"drive server of node {node}: {answer['error']}")
@@ -75,7 +75,7 @@ class Drives:
         self.path(node, drive).mkdir(parents=True, exist_ok=True)
         fuse = self._fuse_dir(node, drive)
         fuse.mkdir()
-        self._ask(node, do="attach", mountpoint=str(fuse), image=image_path)
+        self._request(node, do="attach", mountpoint=str(fuse), image=image_path)
 
     def mount(self, node: int, drive: int) -> None:
         """Attaches and mounts the drive, replaying its journal. Mounts a read-only stub if that fails."""
@@ -104,7 +104,7 @@ class Drives:
         """
         self.context.state.faults.get(self._key(node, drive), {}).pop("hang", None)
         fuse = str(self._fuse_dir(node, drive))
-        self._ask(node, do="faults", mountpoint=fuse, faults={"fail": "all"})
+        self._request(node, do="faults", mountpoint=fuse, faults={"fail": "all"})
         with contextlib.suppress(OSError):
             fd = os.open(self.path(node, drive), os.O_RDONLY | os.O_DIRECTORY)
             try:
@@ -125,7 +125,7 @@ class Drives:
     def _send_faults(self, node: int, drive: int) -> None:
         fuse = str(self._fuse_dir(node, drive))
         faults = self.context.state.faults.get(self._key(node, drive), {})
-        self._ask(node, do="faults", mountpoint=fuse, faults=faults)
+        self._request(node, do="faults", mountpoint=fuse, faults=faults)
 
     def _fault(self, node: int, drive: int, **faults: Any) -> None:
         if node not in self.context.nodes or drive not in self.context.drives:
@@ -308,7 +308,7 @@ class Drives:
 
     def stats(self, node: int, drive: int) -> dict[str, int]:
         """Returns the block request counters: read, write, fsync and errors."""
-        counters: dict[str, int] = self._ask(node, do="stats")["stats"][
+        counters: dict[str, int] = self._request(node, do="stats")["stats"][
             str(self._fuse_dir(node, drive))
         ]
         return counters

@@ -12,7 +12,7 @@ import signal
 import subprocess
 from pathlib import Path
 
-from .book import LabContext, operation
+from .state import LabContext, operation
 from .system import LabError, in_netns, ip_batch, sh
 
 

@@ -13,9 +13,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from .book import HERE, LabContext, State, operation
 from .drives import Drives
 from .fabric import Fabric
+from .state import HERE, LabContext, State, operation
 from .system import (
     LabError,
     has_ended,

@@ -153,14 +153,14 @@ def vdisk_main(sock_path: str) -> None:
         peer, _ = listener.accept()
         with peer:
             try:
-                ask = json.loads(peer.makefile().readline())
-                if ask["do"] == "attach":
-                    disks[ask["mountpoint"]] = VDisk(ask["mountpoint"], ask["image"])
-                    disks[ask["mountpoint"]].start()
-                elif ask["do"] == "faults":
-                    disks[ask["mountpoint"]].set_faults(ask["faults"])
-                elif ask["do"] == "detach":
-                    disks.pop(ask["mountpoint"], None)
+                request = json.loads(peer.makefile().readline())
+                if request["do"] == "attach":
+                    disks[request["mountpoint"]] = VDisk(request["mountpoint"], request["image"])
+                    disks[request["mountpoint"]].start()
+                elif request["do"] == "faults":
+                    disks[request["mountpoint"]].set_faults(request["faults"])
+                elif request["do"] == "detach":
+                    disks.pop(request["mountpoint"], None)
                 answer: dict[str, Any] = {"stats": {k: v.stats for k, v in disks.items()}}
             except Exception as error:  # reported to the caller
                 answer = {"error": repr(error)}

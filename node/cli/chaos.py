@@ -13,13 +13,13 @@ import typer
 
 from chaos import scenario as scenarios
 from chaos.cluster import Cluster
+from chaos.environments import ClusterEnvironment, LabEnvironment, LoopbackEnvironment
 from chaos.faults import FAULTS
+from chaos.injector import ACTIONS, unsupported_faults
 from chaos.lab import LabError, missing_requirement
-from chaos.nemesis import ACTIONS, unsupported_faults
-from chaos.running import ComposeCluster, RunningDevCluster
+from chaos.runner import Result, ScenarioRunner
+from chaos.running_clusters import ComposeCluster, RunningDevCluster
 from chaos.scenario import InvalidScenario, Scenario
-from chaos.trial import Result, ScenarioRunner
-from chaos.world import ClusterEnvironment, LabEnvironment, LoopbackEnvironment
 from node.config import text_files
 from node.errors import ConfigError
 

@@ -20,7 +20,7 @@ from typing import IO, Annotated
 import typer
 from rich.table import Table
 
-from chaos.running import HOLD_FILE, PERMIT_FILE
+from chaos.running_clusters import HOLD_FILE, PERMIT_FILE
 from node.cli.client import get_status
 from node.cli.local_commands import even_sites
 from node.cli.screen import screen

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from chaos.cluster import BUCKET, START_S, Cluster, keep_logs
+from chaos.environments import ClusterEnvironment, choose_environment, root_s3
 from chaos.observer import wait_for
-from chaos.world import ClusterEnvironment, choose_environment, root_s3
 
 from .faulty_s3 import FaultyS3Server
 from .report import REPORT

@@ -10,15 +10,15 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from chaos import nemesis, scenario
+from chaos import injector, scenario
+from chaos.environments import LabEnvironment, LoopbackEnvironment
 from chaos.faults import FAULTS, Fault, Kind
-from chaos.figures import MEASUREMENTS, measure_operations
+from chaos.injector import ACTIONS, FaultInjector, unsupported_faults
 from chaos.lab import LabError
-from chaos.nemesis import ACTIONS, FaultInjector, unsupported_faults
+from chaos.measurements import MEASUREMENTS, measure_operations
 from chaos.report import markdown, save
+from chaos.runner import Result
 from chaos.scenario import InvalidScenario, Scenario
-from chaos.trial import Result
-from chaos.world import LabEnvironment, LoopbackEnvironment
 from node.cli.app import app
 
 HEAD = 'title = "x"\nseconds = 5\n'
@@ -108,7 +108,7 @@ def test_every_fault_ends_also_when_another_cannot_be_done(monkeypatch: pytest.M
         raise OSError("no such wire")
 
     acts = {Kind.KILL: (act("kill"), act("start")), Kind.MUTE: (refuse, act("heal"))}
-    monkeypatch.setattr(nemesis, "ACTIONS", {**ACTIONS, Recorder: acts})
+    monkeypatch.setattr(injector, "ACTIONS", {**ACTIONS, Recorder: acts})
     world: Any = Recorder()
     faults = [Fault(kind=Kind.KILL, nodes=(2,)), Fault(kind=Kind.MUTE, nodes=(3,))]
     evil = FaultInjector(world, faults)

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from chaos.faults import Fault, Kind
+from chaos.injector import FaultInjector
 from chaos.lab import LabError
-from chaos.nemesis import FaultInjector
-from chaos.running import HOLD_FILE, ComposeCluster, RunningDevCluster
+from chaos.running_clusters import HOLD_FILE, ComposeCluster, RunningDevCluster
 
 DOCKER = """#!/bin/sh
 echo "$@" >>"$LOG"

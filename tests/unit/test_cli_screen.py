@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos import world
+from chaos import environments
 from node.cli import dev
 from tests.unit.test_cli import CLUSTER, ROOT, Node, holdfast, node, run
 
@@ -76,7 +76,7 @@ def test_a_narrow_plain_terminal_folds_and_loses_nothing(node: str) -> None:
     assert LONG in b"".join(line.split()[0] for line in said.splitlines() if line.split()).decode()
 
 
-@pytest.mark.parametrize("command", [dev.NODE_COMMAND, world.SERVE])
+@pytest.mark.parametrize("command", [dev.NODE_COMMAND, environments.SERVE])
 def test_nothing_is_imported_from_the_current_folder(tmp_path: Path, command: list[str]) -> None:
     for name in ("rich", "typer", "uvicorn", "json"):
         (tmp_path / f"{name}.py").write_text("raise SystemExit('a file of the user was run')")

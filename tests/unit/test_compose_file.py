@@ -18,7 +18,7 @@ import jsonschema
 import pytest
 import yaml
 
-from chaos.world import free_port
+from chaos.environments import free_port
 from node.cli.client import get_status
 from node.config.settings import Settings, load
 

@@ -15,16 +15,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from chaos.faults import Fault, Kind
-from chaos.lab import LabError
-from chaos.running import ComposeCluster, RunningDevCluster
-from chaos.world import (
+from chaos.environments import (
     ClusterEnvironment,
     LabEnvironment,
     LoopbackEnvironment,
     drive_process,
     workers,
 )
+from chaos.faults import Fault, Kind
+from chaos.lab import LabError
+from chaos.running_clusters import ComposeCluster, RunningDevCluster
 
 MIB = 1 << 20
 EXIT_TIMEOUT_S = 15.0

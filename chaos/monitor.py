@@ -7,10 +7,10 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from chaos.nemesis import InjectedFault
+from chaos.environments import ClusterEnvironment
+from chaos.http_client import TransportError
+from chaos.injector import InjectedFault
 from chaos.observer import OPEN, Observer, samples
-from chaos.wire import WireError
-from chaos.world import ClusterEnvironment
 
 METRICS_INTERVAL_S = 0.2
 CONSOLE_INTERVAL_S = 0.7
@@ -27,8 +27,8 @@ class Tolerance(NamedTuple):
 class ClusterMonitor:
     """Polls the surviving nodes from background threads between `start` and `stop`."""
 
-    def __init__(self, world: ClusterEnvironment, witnesses: Sequence[int]) -> None:
-        self._world, self._witnesses = world, witnesses
+    def __init__(self, world: ClusterEnvironment, survivors: Sequence[int]) -> None:
+        self._world, self._survivors = world, survivors
         self.margins: list[Tolerance] = []
         self.console_s: list[float] = []
         self.login_s: list[float] = []
@@ -36,9 +36,10 @@ class ClusterMonitor:
         self._opened: dict[tuple[int, str], list[float]] = {}
         self._open: set[tuple[int, str]] = set()
         self._closed = threading.Event()
-        self._threads = [threading.Thread(target=self._look, daemon=True)]
+        self._threads = [threading.Thread(target=self._poll_metrics, daemon=True)]
         self._threads += [
-            threading.Thread(target=self._ask, args=(node,), daemon=True) for node in witnesses
+            threading.Thread(target=self._poll_console, args=(node,), daemon=True)
+            for node in survivors
         ]
 
     def start(self) -> None:
@@ -54,20 +55,20 @@ class ClusterMonitor:
         """Returns the longest time from a fault until all survivors opened their breakers, or None if one did not."""
         slowest = 0.0
         for done in faults:
-            for witness in self._witnesses:
+            for survivor in self._survivors:
                 for node in done.fault.nodes:
-                    times = self._opened.get((witness, self._world.peer(node)), [])
+                    times = self._opened.get((survivor, self._world.peer(node)), [])
                     later = [at for at in times if at >= done.began]
                     if not later:
                         return None
                     slowest = max(slowest, later[0] - done.began)
         return slowest or None
 
-    def _look(self) -> None:
+    def _poll_metrics(self) -> None:
         observer = Observer(self._world)
         while not self._closed.wait(METRICS_INTERVAL_S):
             tolerances: dict[str, list[float]] = {"read": [], "write": []}
-            for node in self._witnesses:
+            for node in self._survivors:
                 try:
                     text = observer.metrics(node)
                 except OSError:
@@ -91,18 +92,18 @@ class ClusterMonitor:
                 self._open.add((node, peer))
                 self._opened.setdefault((node, peer), []).append(time.monotonic())
 
-    def _ask(self, node: int) -> None:
+    def _poll_console(self, node: int) -> None:
         observer = Observer(self._world)
-        questions: list[tuple[Callable[[], object], list[float]]] = [
+        probes: list[tuple[Callable[[], object], list[float]]] = [
             (lambda: observer.api(node, "/api/cluster", 10), self.console_s),
             (lambda: observer.login(node, 10), self.login_s),
         ]
         while not self._closed.wait(CONSOLE_INTERVAL_S):
-            for question, took_s in questions:
+            for probe, took_s in probes:
                 begun = time.monotonic()
                 try:
-                    question()
-                except WireError:
+                    probe()
+                except TransportError:
                     took_s.append(max(10.0, time.monotonic() - begun))
                 else:
                     took_s.append(time.monotonic() - begun)

@@ -21,7 +21,7 @@ Network = Callable[[], AbstractContextManager[Any]]  # selects the network names
 MAX_IDLE_S = 2.0  # the server may be closing a connection that has been idle for longer
 
 
-class WireError(OSError):
+class TransportError(OSError):
     """No complete response arrived, so the outcome of the request is unknown."""
 
 
@@ -81,7 +81,7 @@ class Connection:
         chunk that the kernel accepts.
         """
         deadline = time.monotonic() + self.timeout_s
-        pieces = [body] if isinstance(body, bytes) else body
+        chunks = [body] if isinstance(body, bytes) else body
         size = len(body) if isinstance(body, bytes) else length
         lines = [f"{method} {target} HTTP/1.1", f"Host: {self.host}:{self.port}"]
         lines += [f"{k}: {v}" for k, v in (headers or {}).items()]
@@ -94,18 +94,18 @@ class Connection:
             try:
                 self._send(sock, first, deadline, None)
                 if first is head:
-                    for piece in pieces:
-                        self._send(sock, piece, deadline, on_sent)
+                    for chunk in chunks:
+                        self._send(sock, chunk, deadline, on_sent)
             except (BrokenPipeError, ConnectionResetError):
                 pass  # the server may have rejected the request early; read its response
-            answer = self._receive(sock, method, deadline, on_data)
+            response = self._receive(sock, method, deadline, on_data)
         except OSError as error:
             self.close()
-            raise WireError(f"{type(error).__name__}: {error}") from error
+            raise TransportError(f"{type(error).__name__}: {error}") from error
         self._used_at = time.monotonic()
-        if answer.headers.get("connection", "").lower() == "close":
+        if response.headers.get("connection", "").lower() == "close":
             self.close()
-        return answer
+        return response
 
     @staticmethod
     def _wait(sock: socket.socket, deadline: float) -> None:
@@ -235,7 +235,7 @@ def sign(
     }
 
 
-class S3:
+class S3Client:
     """Sends signed S3 requests to one endpoint over one connection."""
 
     def __init__(
@@ -249,7 +249,7 @@ class S3:
         self.endpoint, self.credentials = endpoint, credentials
         self.connection = Connection(*endpoint, timeout_s=timeout_s, network=network)
 
-    def __enter__(self) -> S3:
+    def __enter__(self) -> S3Client:
         return self
 
     def __exit__(self, *_exc: object) -> None:
@@ -283,10 +283,10 @@ class S3:
         self, method: str, path: str, query: Query = (), body: bytes = b"", ok: int = 200
     ) -> Response:
         """Sends a request and raises UnexpectedResponse unless its status is `ok`."""
-        answer = self.call(method, path, query, body)
-        if answer.status != ok:
-            raise UnexpectedResponse(f"{method} {path}: {answer.status} {answer.body[:500]!r}")
-        return answer
+        response = self.call(method, path, query, body)
+        if response.status != ok:
+            raise UnexpectedResponse(f"{method} {path}: {response.status} {response.body[:500]!r}")
+        return response
 
 
 def endpoint(text: str) -> tuple[str, int]:

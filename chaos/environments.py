@@ -20,10 +20,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
+from chaos.http_client import Connection, Credentials, S3Client
 from chaos.lab import Lab, LabError, missing_requirement, wait_until
 from chaos.lab.system import start_time
 from chaos.proxy import Proxy
-from chaos.wire import S3, Connection, Credentials
 
 ROOT = Path(__file__).resolve().parents[1]  # contains the `chaos` and `node` packages
 SERVE = [sys.executable, "-P", "-m", "node.cli", "serve"]
@@ -390,6 +390,6 @@ def connect(world: ClusterEnvironment, address: tuple[str, int], timeout_s: floa
     return Connection(*address, timeout_s=timeout_s, network=world.network)
 
 
-def root_s3(world: ClusterEnvironment, node: int, timeout_s: float = 15.0) -> S3:
+def root_s3(world: ClusterEnvironment, node: int, timeout_s: float = 15.0) -> S3Client:
     """Returns an S3 client for one node with the root credentials."""
-    return S3(world.s3(node), world.credentials, timeout_s=timeout_s, network=world.network)
+    return S3Client(world.s3(node), world.credentials, timeout_s=timeout_s, network=world.network)

@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from chaos.environments import descendants
+from chaos.http_client import Credentials
 from chaos.lab import LabError
-from chaos.wire import Credentials
-from chaos.world import descendants
 
 PERMIT_FILE = "chaos.json"  # written by `holdfast dev --allow-chaos` into its directory
 HOLD_FILE = "held"  # `holdfast dev` does not restart a node whose directory contains this file

@@ -12,14 +12,14 @@ from functools import partial
 from typing import Any
 
 from chaos.cluster import BUCKET, REPAIR_S, START_S, Cluster, finish
+from chaos.environments import root_s3
 from chaos.faults import UNREACHABLE_FAULTS
-from chaos.figures import MANDATORY_LIMITS, MEASUREMENTS, measure_operations
+from chaos.injector import FaultInjector
 from chaos.lab import LabError
-from chaos.nemesis import FaultInjector
+from chaos.measurements import MANDATORY_LIMITS, MEASUREMENTS, measure_operations
+from chaos.monitor import ClusterMonitor, Tolerance
 from chaos.observer import CLOSED, wait_for
 from chaos.scenario import Load, Scenario, Upload
-from chaos.watch import ClusterMonitor, Tolerance
-from chaos.world import root_s3
 
 HEADER = "   s     ops   p99 ms  errors  margin"
 Printer = Callable[[str], None]
@@ -47,14 +47,14 @@ class Result:
 class ScenarioRunner:
     """Runs one scenario and passes its progress lines to `echo`."""
 
-    def __init__(self, cluster: Cluster, name: str, scenario: Scenario, say: Printer) -> None:
-        self.cluster, self.scenario, self.say = cluster, scenario, say
+    def __init__(self, cluster: Cluster, name: str, scenario: Scenario, echo: Printer) -> None:
+        self.cluster, self.scenario, self.echo = cluster, scenario, echo
         self.result = Result(name=name, scenario=scenario)
         self.journal = f"{name}-{time.monotonic_ns():x}"
-        self.nemesis = FaultInjector(cluster.world, scenario.fault)
-        self.watch = ClusterMonitor(cluster.world, scenario.survivors)
-        self.back: threading.Thread = threading.Thread(target=self._come_back, daemon=True)
-        self.told = 0
+        self.injector = FaultInjector(cluster.world, scenario.fault)
+        self.monitor = ClusterMonitor(cluster.world, scenario.survivors)
+        self.back: threading.Thread = threading.Thread(target=self._measure_recovery, daemon=True)
+        self.reported = 0
         self.began = 0.0
 
     def run(self) -> Result:
@@ -63,11 +63,11 @@ class ScenarioRunner:
         with root_s3(self.cluster.world, self.cluster.world.nodes[0]) as s3:
             if s3.call("PUT", f"/{BUCKET}").status not in (200, 409):
                 raise LabError(f"cannot create bucket {BUCKET}")
-        self.say(HEADER)
-        self.watch.start()
+        self.echo(HEADER)
+        self.monitor.start()
         upload = self._upload(self.scenario.upload) if self.scenario.upload else None
         self.began = time.monotonic()
-        self.nemesis.start()
+        self.injector.start()
         self.back.start()
         try:
             if self.scenario.load:
@@ -78,14 +78,14 @@ class ScenarioRunner:
                 self._finish_upload(upload)
         finally:
             try:
-                self.nemesis.finish()
+                self.injector.finish()
             finally:
-                self.watch.stop()
-        self._tell_events()
-        self._note_watch()
+                self.monitor.stop()
+        self._print_events()
+        self._record_monitor()
         self._repair()
         self._verify()
-        self._judge()
+        self._check_limits()
         return self.result
 
     # -- the load
@@ -113,21 +113,21 @@ class ScenarioRunner:
                 if "operations" in row:
                     figures = row
                 else:
-                    self._tell(row)
+                    self._print_row(row)
         finally:
             bound.cancel()
         if process.wait() or not figures:
             raise LabError(f"the load generator exited with code {process.returncode}")
-        self._note_load(figures)
+        self._record_load(figures)
 
-    def _note_load(self, figures: dict[str, Any]) -> None:
+    def _record_load(self, figures: dict[str, Any]) -> None:
         begin, end = figures["begin"], figures["end"]
-        spans = self.nemesis.spans(end)
+        spans = self.injector.spans(end)
         self.result.figures |= measure_operations(figures["operations"], begin, end, spans)
         self.result.failures = figures["failures"]
         self.result.figures["lost"] = float(len(figures["wrong"]))
         self.result.problems += figures["wrong"][:5]
-        margins = self.watch.margins
+        margins = self.monitor.margins
         for row in figures["seconds"]:
             known = [m for m in margins if m.at < begin + row["s"] + 1]
             self.result.seconds.append(row | {"margin": known[-1].reads if known else None})
@@ -136,8 +136,8 @@ class ScenarioRunner:
         for second in range(int(self.scenario.seconds)):
             time.sleep(max(0.0, self.began + second + 1 - time.monotonic()))
             row = {"s": second, "ok": 0, "failed": 0, "p99_ms": 0.0}
-            self._tell(row)
-            last = self.watch.margins[-1:]
+            self._print_row(row)
+            last = self.monitor.margins[-1:]
             self.result.seconds.append(row | {"margin": last[0].reads if last else None})
 
     def _upload(self, upload: Upload) -> subprocess.Popen[str]:
@@ -163,43 +163,45 @@ class ScenarioRunner:
 
     # -- progress output
 
-    def _tell(self, row: dict[str, Any]) -> None:
-        margin = _format_tolerance(self.watch.margins[-1:])
+    def _print_row(self, row: dict[str, Any]) -> None:
+        margin = _format_tolerance(self.monitor.margins[-1:])
         line = f"{row['s']:>4} {row['ok']:>7} {row['p99_ms']:>8.1f} {row['failed']:>7}  {margin:>6}"
-        self.say("  ".join([line, *self._news()]))
+        self.echo("  ".join([line, *self._new_events()]))
 
-    def _news(self) -> list[str]:
+    def _new_events(self) -> list[str]:
         """Records and returns the fault events since the previous call."""
         moments = []
-        for done in self.nemesis.done.values():
+        for done in self.injector.done.values():
             moments.append((done.began, f"{done.fault.shown} begins"))
             if done.ended is not None:
                 moments.append((done.ended, f"{done.fault.shown} ends"))
         moments.sort()
-        new, self.told = moments[self.told :], len(moments)
+        new, self.reported = moments[self.reported :], len(moments)
         self.result.events += [(round(at - self.began, 1), text) for at, text in new]
         return [text for _, text in new]
 
-    def _tell_events(self) -> None:
-        for text in self._news():
-            self.say(f"{'':>37}  {text}")
+    def _print_events(self) -> None:
+        for text in self._new_events():
+            self.echo(f"{'':>37}  {text}")
 
     # -- evaluation
 
-    def _note_watch(self) -> None:
-        figures, watch = self.result.figures, self.watch
-        silent = [
-            done for done in self.nemesis.done.values() if done.fault.kind in UNREACHABLE_FAULTS
+    def _record_monitor(self) -> None:
+        figures, monitor = self.result.figures, self.monitor
+        unreachable = [
+            done for done in self.injector.done.values() if done.fault.kind in UNREACHABLE_FAULTS
         ]
-        detected_s = watch.detected_s(silent) if silent and self.scenario.survivors else None
+        detected_s = (
+            monitor.detected_s(unreachable) if unreachable and self.scenario.survivors else None
+        )
         if detected_s is not None:
             figures["detected_s"] = detected_s
-        if watch.console_s and watch.login_s:
-            figures["console_s"], figures["login_s"] = max(watch.console_s), max(watch.login_s)
+        if monitor.console_s and monitor.login_s:
+            figures["console_s"], figures["login_s"] = max(monitor.console_s), max(monitor.login_s)
 
-    def _come_back(self) -> None:
+    def _measure_recovery(self) -> None:
         """Measures, concurrently with the load, how long the cluster takes to recover after the last fault."""
-        self.nemesis.over.wait()
+        self.injector.over.wait()
         ended, cluster = time.monotonic(), self.cluster
         try:
             wait_for("all nodes accept writes", cluster.ready, START_S)
@@ -229,7 +231,7 @@ class ScenarioRunner:
         self.result.figures["lost"] += len(back["wrong"]) + back["failed"]
         self.result.problems += [*back["wrong"], *back["failures"]][:5]
 
-    def _judge(self) -> None:
+    def _check_limits(self) -> None:
         for name, limit in (MANDATORY_LIMITS | self.scenario.limits).items():
             value, meaning = self.result.figures.get(name), MEASUREMENTS[name]
             if value is None:
