@@ -111,7 +111,7 @@ def _state(node: Node, what: str) -> str:
 
 def _notices(status: Cluster) -> list[str]:
     """Returns the node's notices, except those about unresponsive drives that are already listed."""
-    silent = tuple(f"{place}: does not answer" for place in _failed_drives(status))
+    silent = tuple(f"{place}: does not respond" for place in _failed_drives(status))
     return [notice for notice in status.notices if not notice.startswith(silent)]
 
 

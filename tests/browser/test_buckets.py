@@ -11,7 +11,7 @@ from playwright.sync_api import Page, expect
 
 from tests.browser.conftest import Visit, allow, new_user
 from tests.browser.conftest import policy as policy_of
-from tests.cluster.dev_world import DevWorld
+from tests.cluster.dev_cluster import DevCluster
 from tests.servers.process import request
 
 
@@ -92,7 +92,7 @@ def test_settings_are_forms_and_documents(console: Page, bucket: str, s3: Any) -
 # By its page and title: what is filled in, how S3 is asked for it, and what that answers then.
 FORMS = [
     ("", "Versioning", {"Bucket Versioning": "Enabled"}, "bucket_versioning", {"Status": "Enabled"}),
-    ("", "Tags", {"Name": "größe", "Value": "<b> & more"}, "bucket_tagging",
+    ("", "Tags", {"Key": "größe", "Value": "<b> & more"}, "bucket_tagging",
      {"TagSet": [{"Key": "größe", "Value": "<b> & more"}]}),
     ("", "Default encryption", {"Encryption type": "AES256"}, "bucket_encryption",
      {"ServerSideEncryptionConfiguration": {"Rules": [
@@ -101,7 +101,7 @@ FORMS = [
      {"PublicAccessBlockConfiguration": {
          "BlockPublicAcls": False, "IgnorePublicAcls": False,
          "BlockPublicPolicy": False, "RestrictPublicBuckets": True}}),
-    ("access", "CORS", {"Sites": "https://shop.example.com"}, "bucket_cors",
+    ("access", "CORS", {"Allowed origins": "https://shop.example.com"}, "bucket_cors",
      {"CORSRules": [{"AllowedHeaders": ["*"], "AllowedMethods": ["GET"],
                      "AllowedOrigins": ["https://shop.example.com"], "ExposeHeaders": ["ETag"]}]}),
     ("site", "Website",
@@ -160,7 +160,7 @@ def test_a_bucket_that_exists_is_not_created_again(console: Page, bucket: str, s
 
 
 def test_the_public_badge_agrees_with_anonymous_access(
-    console: Page, bucket: str, s3: Any, world: DevWorld
+    console: Page, bucket: str, s3: Any, world: DevCluster
 ) -> None:
     def check(public: bool) -> None:
         assert request("GET", f"{world.s3_url(1)}/{bucket}").status == (200 if public else 403)
@@ -206,7 +206,7 @@ def test_a_user_who_is_limited_to_a_prefix_is_asked_for_the_folder(
 
 
 def test_who_may_use_one_bucket_sees_that_one(
-    visit: Visit, bucket: str, s3: Any, iam: Any, world: DevWorld
+    visit: Visit, bucket: str, s3: Any, iam: Any, world: DevCluster
 ) -> None:
     """No menu of what is not for him, and no page of errors."""
     s3.put_object(Bucket=bucket, Key="a.txt", Body=b"a")
@@ -223,7 +223,5 @@ def test_who_may_use_one_bucket_sees_that_one(
     expect(page.get_by_label("Preview of a.txt")).to_have_text("a")
     page.get_by_role("dialog").get_by_role("button", name="Delete").click()
     page.get_by_role("dialog", name="Delete a.txt?").get_by_role("button", name="Delete").click()
-    expect(page.get_by_role("alert")).to_contain_text(
-        "Whoever administers your users can allow it."
-    )
+    expect(page.get_by_role("alert")).to_contain_text("Ask your administrator for permission.")
     s3.delete_object(Bucket=bucket, Key="a.txt")

@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from tests.browser.conftest import Visit, check_access, dark
-from tests.cluster.dev_world import DevWorld
+from tests.cluster.dev_cluster import DevCluster
 
 PAGES = ("/cluster", "/alerts", "/load", "/logs", "/logs?view=requests", "/migrations", "/locks")
 
@@ -37,7 +37,7 @@ def test_requests_are_seen_as_they_come_and_as_charts(console: Page, s3: Any) ->
     expect(console.get_by_role("figure").first).to_contain_text("Requests per second")
 
 
-def test_a_dark_node_costs_nothing_and_is_named(console: Page, world: DevWorld) -> None:
+def test_a_dark_node_costs_nothing_and_is_named(console: Page, world: DevCluster) -> None:
     console.goto("/cluster")
     expect(console.get_by_role("heading", level=1)).to_contain_text("Healthy")
     name = world.members[3].environment["HOLDFAST_NODE"]
@@ -45,7 +45,7 @@ def test_a_dark_node_costs_nothing_and_is_named(console: Page, world: DevWorld) 
         node = console.get_by_role("region", name=f"Node {name}")
         expect(node).to_contain_text("offline")
         expect(console.get_by_role("region", name="Health")).to_contain_text(
-            f"{name} has been dark"
+            f"{name} has been offline"
         )
         for path in PAGES:
             console.goto(path)
@@ -61,7 +61,7 @@ def test_a_dark_node_costs_nothing_and_is_named(console: Page, world: DevWorld) 
 
 
 def test_a_drive_that_lost_its_catalog_is_rebuilt_by_its_button(
-    console: Page, world: DevWorld
+    console: Page, world: DevCluster
 ) -> None:
     world.stop(3)
     shutil.rmtree(world.drive(3, 1) / "catalog")

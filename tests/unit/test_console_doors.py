@@ -132,8 +132,8 @@ async def test_who_may_nothing_learns_and_changes_nothing_by_any_route(console: 
         assert "ann" not in answer.text.replace("/ann", "")
     assert console.identities.identity().version == before and not console.view.asked
     store = console.store
-    assert [each.name for each in await store.list_buckets(deadline=0)] == ["photos"]
-    assert (await store.head("photos", "a", deadline=0)).size == 1 and not store.resyncs
+    assert [each.name for each in await store.list_buckets(deadline=1e9)] == ["photos"]
+    assert (await store.head("photos", "a", deadline=1e9)).size == 1 and not store.calls["resync"]
     for path in ("/buckets", "/api/buckets"):
         answer = await guest.get(path)
         assert answer.status_code == 200 and "photos" not in answer.text
@@ -228,7 +228,7 @@ async def test_policies_are_read_by_who_may_read_them(console: Console) -> None:
     users = (await client.get(ADMIN_V1 + "/users")).json()["users"]
     assert {(each["policies"], each["keys"]) for each in users} == {(None, None)}
     assert {each["inline_policies"] for each in users} == {None}
-    for hidden in ("not for you to know", "list managed policies", "list inline policies"):
+    for hidden in ("permission to view this.", "list managed policies", "list inline policies"):
         assert page.text.count(hidden) == len(users)
     reader = await user(console, "reader", allow("iam:ListUsers"))
     assert (await reader.get("/policies")).status_code == 403

@@ -95,8 +95,8 @@ def test_writes_of_this_moment_are_no_news() -> None:
 
 
 def test_a_hung_drive_is_said_once() -> None:
-    said = "node2:9002/data/disk2: does not answer (drive /data/disk2 is hung)"
-    other = "node3:9002/data/disk1: does not answer (deadline)"
+    said = "node2:9002/data/disk2: does not respond (drive /data/disk2 is hung)"
+    other = "node3:9002/data/disk1: does not respond (deadline)"
     facts = one_dark().model_copy(update={"notices": (said, other)})
     problems = summarize(facts).problems
     assert said not in problems and other in problems
