@@ -16,9 +16,9 @@ COPY erasure erasure
 COPY iam iam
 COPY locks locks
 COPY node node
-# A wheel, not the source tree: what runs is what is tested.
+# Install the wheel, so that the image runs the same artifact as the tests.
 RUN pip --python /opt/holdfast/bin/python install --constraint constraints.txt .
-# What is inside, for those who look for weaknesses: in /opt/holdfast/share/sbom.cdx.json of the image.
+# Write an SBOM for vulnerability scanners to /opt/holdfast/share/sbom.cdx.json.
 RUN pip install 'cyclonedx-bom>=7' \
  && mkdir /opt/holdfast/share \
  && cyclonedx-py environment --output-file /opt/holdfast/share/sbom.cdx.json /opt/holdfast/bin/python
@@ -27,7 +27,7 @@ FROM python:3.11-slim
 LABEL org.opencontainers.image.title="Holdfast" org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /opt/holdfast /opt/holdfast
 ENV PATH=/opt/holdfast/bin:$PATH PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1
-# New named volumes take over the owner of these directories, so the node needs no root. OpenShift runs the
+# New named volumes inherit the owner of these directories, so the node needs no root. OpenShift runs the
 # image with a random user in group 0, which therefore gets the same rights.
 RUN groupadd --system --gid 1500 holdfast \
  && useradd --system --uid 1500 --gid holdfast --home-dir /data --shell /usr/sbin/nologin holdfast \

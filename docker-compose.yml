@@ -1,5 +1,5 @@
-# Four nodes with four drives each, and Prometheus. Start with `make up`, which makes .env with random
-# credentials once. For one machine, to try it: real clusters run one node a machine (docs/DEPLOYMENT.md).
+# Four nodes with four drives each, and Prometheus. Start with `make up`, which creates .env with random
+# credentials. For evaluation only: production clusters run one node per machine (docs/DEPLOYMENT.md).
 
 x-node: &node
   image: holdfast:local
@@ -7,9 +7,9 @@ x-node: &node
   restart: unless-stopped
   stop_grace_period: 15s
   labels:
-    holdfast.allow-chaos: ${ALLOW_CHAOS:-no} # yes: `holdfast chaos run --against compose` may hurt it
+    holdfast.allow-chaos: ${ALLOW_CHAOS:-no} # "yes" allows `holdfast chaos run --against compose`
   environment: &environment
-    # At two sites: a=node{1...2}:9002/data/disk{1...4} b=node{3...4}:9002/data/disk{1...4}
+    # For two sites: a=node{1...2}:9002/data/disk{1...4} b=node{3...4}:9002/data/disk{1...4}
     HOLDFAST_VOLUMES: node{1...4}:9002/data/disk{1...4}
     HOLDFAST_ROOT_USER: ${HOLDFAST_ROOT_USER:?run `make up`, or set it in .env}
     HOLDFAST_ROOT_PASSWORD: ${HOLDFAST_ROOT_PASSWORD:?run `make up`, or set it in .env}
@@ -25,7 +25,7 @@ x-node: &node
     retries: 3
     start_period: 30s
   sysctls:
-    # A connection to a machine without power ends after seconds, not after a quarter of an hour.
+    # Connections to a powered-off machine time out in seconds instead of 15 minutes.
     net.ipv4.tcp_retries2: 5
   ulimits:
     nofile: 65536

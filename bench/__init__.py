@@ -1,1 +1,1 @@
-"""Benchmarks: CPU per MiB and per operation of a local cluster, beside the aims; never asserted."""
+"""Benchmarks that measure the CPU time, latency and memory of a local cluster. They report and assert nothing."""

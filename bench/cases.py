@@ -1,4 +1,4 @@
-"""What is measured, and the aims (two cores, 8+8; CPU is the sum over all server processes)."""
+"""Defines the benchmark cases and their targets (two cores, 8+8, CPU summed over all server processes)."""
 
 from __future__ import annotations
 
@@ -7,10 +7,9 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Case:
-    """One measurement: arguments for bench.s3load, or a kind that run.py does itself.
+    """One benchmark case: arguments for bench.s3load, or another `kind` that run.py implements.
 
-    `metric` is the figure that the aim is about: server_cpu_ms_per_mib, server_cpu_ms_per_op or
-    node_pss_mib.
+    `aim` is the target for `metric`: server_cpu_ms_per_mib, server_cpu_ms_per_op or node_pss_mib.
     """
 
     name: str
@@ -20,12 +19,12 @@ class Case:
     metric: str = "server_cpu_ms_per_op"
     aim: float | None = None
     full: bool = False
-    frozen_node: int | None = None  # SIGSTOP for the length of the case: dark to its peers
-    clear: bool = False  # delete what it wrote: big objects would fill a tmpfs
+    frozen_node: int | None = None  # paused with SIGSTOP during the case
+    clear: bool = False  # delete the objects afterwards, because large ones would fill a tmpfs
     nodes: int = 4
-    workers: tuple[int, ...] = ()  # HOLDFAST_WORKERS of the clusters that take turns
-    beside: bool = False  # on a disk, in turns with bench.yardstick where that is installed
-    aim_beside: float | None = None  # so many times what the yardstick takes
+    workers: tuple[int, ...] = ()  # HOLDFAST_WORKERS of each cluster to compare
+    beside: bool = False  # run on a disk, interleaved with rclone if it is installed
+    aim_beside: float | None = None  # target as a multiple of rclone's result
 
 
 PER_MIB = "server_cpu_ms_per_mib"
@@ -36,7 +35,7 @@ def _load(text: str) -> tuple[str, ...]:
 
 
 def _sizes() -> list[Case]:
-    """The other sizes of the full set, PUT and GET, one connection and 32."""
+    """Returns the full set's PUT and GET cases for further sizes, with 1 and 32 connections."""
     found = []
     for name, size, one, many in [
         ("64k", "64K", 300, 2000),
@@ -65,13 +64,13 @@ def _sizes() -> list[Case]:
 
 
 def _large() -> list[Case]:
-    """Large objects one and eight at a time, and those of a MiB."""
+    """Returns the cases for 64 MiB and 1 MiB objects that are compared with rclone."""
     found = []
     for size, conns, count in (("64M", 1, 8), ("64M", 8, 16), ("1M", 8, 200)):
         common, is_large = f"--size {size} --conns {conns}", size == "64M"
         for op, load, aim, aim_beside in (
             ("put", f"--op put {common} --count {count}", 14, 0.8),
-            # Several keys: a node has data shards of some, and has to decode the others. Out of the page cache.
+            # With several keys, a node holds data shards of some and must decode others. Reads hit the page cache.
             (
                 "get",
                 f"--op get --prepare --keys 4 --warmup {4 * conns} {common} --count {3 * count}",
@@ -95,7 +94,7 @@ def _large() -> list[Case]:
 
 
 def _workers() -> list[Case]:
-    """What a second worker brings, on one node."""
+    """Returns the cases that compare one worker with two on a single node."""
     keys = "--prepare --prepare-conns 32 --keys 2000"
     found = []
     for op, load in (("get", f"--op get {keys} --random"), ("put", "--op put")):

@@ -1,4 +1,4 @@
-"""A local cluster for the benchmarks: `holdfast dev` in a folder of its own."""
+"""Runs `holdfast dev` in a temporary directory as the cluster to benchmark."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ from bench import machine
 
 ROOT = Path(__file__).resolve().parents[1]
 START_TIMEOUT_S = 120.0
-MIN_TMPFS_FREE = 6 << 30  # bytes a tmpfs must have free to be used
+MIN_TMPFS_FREE = 6 << 30  # bytes
 NODES = 4
 DEV = [sys.executable, "-m", "node.cli", "dev"]
 
 
 def scratch_dir(*, on_disk: bool = False) -> Path:
-    """Memory where there is room, so that no disk is measured; else the temporary folder."""
+    """Creates a data directory: on tmpfs if it has enough space, so that the disk does not affect the results."""
     if on_disk:
         return Path(tempfile.mkdtemp(prefix="holdfast-bench-", dir="/var/tmp"))
     shm = Path("/dev/shm")
@@ -38,7 +38,7 @@ def scratch_dir(*, on_disk: bool = False) -> Path:
 
 
 def free_base_port() -> int:
-    """A base port whose block (S3, console, peers of each node) is free now."""
+    """Returns a base port for which the S3, console and peer ports of every node are free."""
     for base in range(19000, 29000, 100):
         ports = [base + 10 * node + kind for node in range(NODES) for kind in range(3)]
         try:
@@ -51,11 +51,11 @@ def free_base_port() -> int:
 
 
 class ClusterFailed(RuntimeError):
-    """The cluster could not be started; carries what it said."""
+    """The cluster failed to start or rejected a setup request."""
 
 
 class DevCluster:
-    """Nodes of four drives on this machine."""
+    """A `holdfast dev` cluster with four drives per node, run from the source tree `checkout`."""
 
     def __init__(
         self, folder: Path, settings: dict[str, str], nodes: int = NODES, checkout: Path = ROOT
@@ -71,14 +71,14 @@ class DevCluster:
         return [f"http://127.0.0.1:{self.base_port + 10 * n}" for n in range(self.nodes)]
 
     def start(self) -> float:
-        """Seconds until the cluster took writes."""
-        # Who ends a benchmark ends its cluster, too: SIGTERM is what Ctrl-C is.
+        """Starts the cluster and returns the seconds until it accepted writes."""
+        # Treat SIGTERM like Ctrl-C, so that a terminated benchmark stops its cluster.
         signal.signal(signal.SIGTERM, signal.default_int_handler)
         self.ready.clear()
         self.folder.mkdir(parents=True, exist_ok=True)
         inherited = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
         settings = dict(self.settings)
-        durability = settings.pop("HOLDFAST_DURABILITY", "strict")  # `dev` has an option for it
+        durability = settings.pop("HOLDFAST_DURABILITY", "strict")  # `dev` takes this as an option
         env = {
             **inherited,
             "PYTHONPATH": str(self.checkout),
@@ -104,9 +104,9 @@ class DevCluster:
             if self.process.poll() is not None or time.monotonic() - begun > START_TIMEOUT_S:
                 self.stop()
                 said = self.log_path.read_text()[-3000:] if self.log_path.exists() else ""
-                raise ClusterFailed(f"the cluster did not start; it said:\n{said}")
+                raise ClusterFailed(f"the cluster did not start; its output ends with:\n{said}")
         took_s = time.monotonic() - begun
-        # A node loads its console after half a minute, unless it was asked for: that is no case's work.
+        # Load each console now. Otherwise the node loads it after 30 s, during a measurement.
         for node in range(self.nodes):
             console = http.client.HTTPConnection(
                 "127.0.0.1", self.base_port + 10 * node + 1, timeout=START_TIMEOUT_S
@@ -144,7 +144,7 @@ class DevCluster:
         self.process = None
 
     def node_pids(self) -> list[list[int]]:
-        """Processes by node: each child of `dev` with its drive processes, in order of start."""
+        """Returns the processes of each node, including its drive processes, in start order."""
         assert self.process is not None
         roots = machine.children(self.process.pid)
         return [machine.with_descendants([pid]) for pid in roots]
@@ -154,12 +154,12 @@ class DevCluster:
 
     @contextlib.contextmanager
     def frozen(self, node: int | None) -> Iterator[None]:
-        """Stop a node's processes (dark to its peers) for the length of the block."""
+        """Pauses a node's processes for the duration of the block, so that its peers declare it offline."""
         pids = self.node_pids()[node - 1] if node else []
         for pid in pids:
             os.kill(pid, signal.SIGSTOP)
         if pids:
-            time.sleep(5)  # the peers have found out
+            time.sleep(5)  # time for the peers to detect it
         try:
             yield
         finally:

@@ -1,9 +1,8 @@
-"""What a node would serve on more cores: its busiest event loop decides, since none runs on two cores at once.
+"""Estimates a node's throughput on more cores from the measured CPU time of its event loops.
 
-Each process of a node has one event loop; its other threads (coding, hashing, heartbeats) run beside it. A drive's
-process counts as a whole: its threads mostly wait for each other. Workers share what they do, so with as many of them
-as cores their part shrinks; everything else is there once. What follows is a bound from the CPU that was measured, for
-nodes that have the drives, the network and the clients for it.
+An event loop uses one core, so the busiest loop sets the limit. Other threads (coding, hashing, heartbeats) run in
+parallel with it. A drive process counts as one unit because its threads mostly wait for each other. Worker time is
+divided among the cores. The result is an upper bound that assumes enough drives, network and clients.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ Figures = dict[str, Any]
 
 
 def role(pid: int) -> str:
-    """Of a process of a node."""
+    """Returns whether a process is a worker, a drive process or another process of the node."""
     with contextlib.suppress(OSError):
         if Path(f"/proc/{pid}/comm").read_text().strip() == "holdfast-worker":
             return WORKER
@@ -32,7 +31,7 @@ def role(pid: int) -> str:
 
 
 def extrapolate(figures: Figures, nodes: Sequence[Sequence[int]], roles: dict[int, str]) -> Figures:
-    """`figures` of bench.s3load with "server_threads"; `nodes`: the processes of each; -> more figures."""
+    """Returns the CPU breakdown and estimated rates for a bench.s3load result. `nodes` lists each node's PIDs."""
     count, took = figures["ops"], figures.get("server_threads")
     if not count or not took:
         return {}
@@ -68,12 +67,12 @@ def extrapolate(figures: Figures, nodes: Sequence[Sequence[int]], roles: dict[in
 
 
 def table(rows: Sequence[dict[str, Any]]) -> Table:
-    """Of the cases that have such figures."""
+    """Returns a table of the cases that have a CPU breakdown."""
     out = Table(
-        title="where the CPU of an operation goes, ms, and what follows for nodes with more cores"
+        title="CPU per operation by component (ms), and estimated throughput with more cores"
     )
     parts = ("node loops", "worker loops", "threads", "drives")
-    for name in ("case", "variant", *parts, "busiest", "its share"):
+    for name in ("case", "variant", *parts, "busiest", "share"):
         out.add_column(name, justify="left" if name in ("case", "variant", "busiest") else "right")
     for cores in CORES:
         out.add_column(f"ops/s, {cores} cores", justify="right")

@@ -1,4 +1,4 @@
-"""DeleteObjects: a thousand keys in one request, in a plain bucket or one that keeps versions."""
+"""Benchmarks DeleteObjects with 1,000 keys per request, in an unversioned or versioned bucket."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from bench.cluster import ClusterFailed, DevCluster
 from bench.signer import Query, Signer
 
 KEYS = 1000
-_SETTLED_S = 1.0  # what follows the answer is part of the price
+_SETTLED_S = 1.0  # background work after the response counts too
 _VERSIONED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 
 
 def send(cluster: DevCluster, method: str, path: str, query: Query, body: bytes) -> tuple[int, str]:
-    """-> status and answer."""
+    """Sends a signed request to the first node and returns the status and body."""
     host = cluster.endpoints[0].removeprefix("http://")
     signer = Signer(cluster.access_key, cluster.secret_key, "us-east-1")
     sha = hashlib.sha256(body).hexdigest()
@@ -44,7 +44,7 @@ def create(cluster: DevCluster, bucket: str, *, versioned: bool) -> None:
 
 
 def measure(cluster: DevCluster, bucket: str) -> dict[str, Any]:
-    """Of a bucket with KEYS objects whose names are their numbers."""
+    """Deletes the bucket's KEYS numbered objects in one request and returns the measurements."""
     keys = "".join(f"<Object><Key>{number:08d}</Key></Object>" for number in range(KEYS))
     document = f"<Delete><Quiet>true</Quiet>{keys}</Delete>".encode()
     time.sleep(_SETTLED_S)

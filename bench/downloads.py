@@ -1,8 +1,7 @@
-"""python -m bench.downloads: many clients that take an object slowly, and what a quick one feels of them.
+"""Measures how many slow downloads affect a node's memory and a fast client: python -m bench.downloads
 
-Each slow client takes 64 KiB a second of an object of 64 MiB. Printed: how many of them are served and what the
-others are told, the memory of each node with its drive processes, and how quickly a process of its own gets the whole
-object before and beside them. Nothing is asserted.
+Each slow client reads a 64 MiB object at 64 KiB/s. Prints their response statuses, each node's memory including its
+drive processes, and the throughput of a fast client in a separate process before and during the slow downloads.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ for target in sys.argv[2:]:
 
 
 class Downloads:
-    """Of one object, at all nodes in turn."""
+    """Slow and fast clients that download one object. The slow ones are spread over all nodes."""
 
     def __init__(self, cluster: DevCluster) -> None:
         self._signer = Signer(cluster.access_key, cluster.secret_key, "us-east-1")
@@ -58,7 +57,7 @@ class Downloads:
             connection.request("PUT", self._target("PUT", host, path), body)
             status = connection.getresponse().status
             if status != 200:
-                raise ClusterFailed(f"PUT {path} was answered with {status}")
+                raise ClusterFailed(f"PUT {path} returned {status}")
 
     async def slow(self, number: int) -> None:
         host = self._hosts[number % len(self._hosts)]
@@ -76,12 +75,12 @@ class Downloads:
             while data := await reader.read(STEP):
                 self.taken[number] += len(data)
                 await asyncio.sleep(PAUSE_S)
-            self.told["broken off"] += self.taken[number] < SIZE
+            self.told["truncated"] += self.taken[number] < SIZE
         finally:
             writer.transport.abort()
 
     async def quick(self, count: int) -> list[float]:
-        """-> MiB/s of whole downloads, one after another, at one node."""
+        """Downloads the object `count` times in sequence from one node and returns the MiB/s of each."""
         host = self._hosts[0]
         targets = [self._target("GET", host, "/bench/object") for _ in range(count)]
         process = await asyncio.create_subprocess_exec(
@@ -105,20 +104,24 @@ async def measure(cluster: DevCluster, args: argparse.Namespace) -> dict[str, An
         task.cancel()
     await asyncio.wait(tasks)
     return {
-        "slow clients were told": dict(downloads.told),
-        "and took, MiB": round(sum(downloads.taken.values()) / MIB, 1),
-        "quick, MiB/s, before": before,
-        "quick, MiB/s, beside": beside,
+        "slow client responses": dict(downloads.told),
+        "slow clients read, MiB": round(sum(downloads.taken.values()) / MIB, 1),
+        "fast MiB/s before": before,
+        "fast MiB/s during": beside,
         "node MiB before": rest,
-        "node MiB beside": highest,
+        "node MiB during": highest,
     }
 
 
 def main() -> int:
     top = argparse.ArgumentParser(prog="python -m bench.downloads", description=__doc__)
     top.formatter_class = argparse.RawDescriptionHelpFormatter
-    top.add_argument("--slow", type=int, default=400, help="clients that take 64 KiB a second")
-    top.add_argument("--quick", type=int, default=4, help="downloads one after another")
+    top.add_argument(
+        "--slow", type=int, default=400, help="number of clients that read at 64 KiB/s"
+    )
+    top.add_argument(
+        "--quick", type=int, default=4, help="number of sequential full-speed downloads"
+    )
     top.add_argument("--seconds", type=float, default=30.0)
     top.add_argument("--memory", default="512MiB", help="HOLDFAST_MEMORY_LIMIT")
     args = top.parse_args()

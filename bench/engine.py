@@ -1,7 +1,7 @@
-"""The load engine: one thread, epoll, raw sockets; what the client costs is not the servers' to pay.
+"""The load generator's HTTP engine: one thread, epoll and raw sockets, to leave the CPU to the servers.
 
-Bodies leave by sendfile out of a memfd, and bodies of answers are dropped inside the kernel
-(MSG_TRUNC) unless they are to be compared.  Requests are signed before the clock starts.
+Request bodies are sent from a memfd with sendfile. Response bodies are discarded in the kernel (MSG_TRUNC) unless
+they are verified.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 MIB = 1 << 20
-SMALL = 64 * 1024  # a body up to this size leaves together with its head
+SMALL = 64 * 1024  # a body up to this size is sent together with the request head
 UNTIL_CLOSE = -2
 
 
 class Bodies:
-    """`count` different bodies of one size, in a memfd (and in memory where they are needed)."""
+    """`count` different bodies of one size in a memfd. Small ones, or all with `keep`, are also in memory."""
 
     def __init__(self, size: int, count: int, keep: bool) -> None:
         self.size, self.count = size, count
@@ -46,7 +46,7 @@ class Bodies:
 
 @dataclass(slots=True, eq=False)
 class Request:
-    """What to send next: an operation, its key number and its signed head."""
+    """A request to send: the operation, its key number and its signed head."""
 
     op: str
     key: int
@@ -55,7 +55,7 @@ class Request:
 
 @dataclass(slots=True, eq=False)
 class Conn:
-    """One connection and the request under way on it."""
+    """One connection and the state of its current request."""
 
     number: int
     address: tuple[str, int]
@@ -68,7 +68,7 @@ class Conn:
     waits_to_send: bool = False
     buffer: bytes = b""
     status: int = 0
-    left: int = -1  # bytes of the answer's body to come
+    left: int = -1  # response body bytes still to receive
     buffers: bool = False  # listings and errors are kept, other bodies dropped
     chunked: bool = False
     closes: bool = False
@@ -84,7 +84,7 @@ class Conn:
 
 @dataclass(slots=True)
 class Counters:
-    """What a run counted; latencies in seconds by operation, "error" for failed ones."""
+    """The results of a run. `latencies` holds seconds by operation, with failures under "error"."""
 
     latencies: dict[str, list[float]] = field(default_factory=lambda: collections.defaultdict(list))
     errors: collections.Counter[str] = field(default_factory=collections.Counter)
@@ -111,9 +111,9 @@ class Counters:
 
 
 class Engine:
-    """Drives `conns` connections with requests from `source` until it gives no more.
+    """Sends requests from `source` over several connections until it returns no more.
 
-    `source(conn)` returns the next Request or None; `listed(conn, body)` receives listings.
+    `source(conn)` returns the next Request or None. `listed(conn, body)` receives each listing page.
     """
 
     def __init__(
@@ -137,7 +137,7 @@ class Engine:
         self._scratch = memoryview(bytearray(MIB))
 
     def run(self, conns: int) -> tuple[float, float]:
-        """Seconds it took, and the perf_counter at its start."""
+        """Runs the load and returns its duration and its start time (perf_counter)."""
         begun = self.tally.last = time.perf_counter()
         for number in range(conns):
             conn = Conn(number, self.addresses[number % len(self.addresses)])
@@ -210,7 +210,7 @@ class Engine:
         except BlockingIOError:
             pass
         except OSError as error:
-            # The server may have answered and closed before the body was through.
+            # The server may have responded and closed the connection before the body was sent.
             if not self._read(conn, quiet=True):
                 self._fail(conn, f"send: {type(error).__name__}")
             return
@@ -246,13 +246,13 @@ class Engine:
     # -- receiving
 
     def _read(self, conn: Conn, quiet: bool = False) -> bool:
-        """True when the request is over, well or badly; with `quiet` a failure is the caller's."""
+        """Returns True once the request has succeeded or failed. With `quiet`, the caller records a failure."""
         try:
             for _ in range(16):
                 if self._read_some(conn):
                     self._finish(conn)
                     return True
-            return False  # epoll is level-triggered: the rest is announced again
+            return False  # epoll is level-triggered and reports the remaining data again
         except BlockingIOError:
             return False
         except OSError as error:
@@ -261,7 +261,7 @@ class Engine:
             return not quiet
 
     def _read_some(self, conn: Conn) -> bool:
-        """One recv; True when the answer is complete."""
+        """Calls recv once and returns whether the response is complete."""
         sock = conn.sock
         assert sock is not None
         if conn.status and conn.left > 0 and not conn.buffers:
@@ -308,7 +308,7 @@ class Engine:
             conn.differs = True
 
     def _read_head(self, conn: Conn) -> bool:
-        """Take the head off the buffer; False while it is not complete."""
+        """Parses the response head and removes it from the buffer. Returns False if it is incomplete."""
         assert conn.request is not None
         end = conn.buffer.find(b"\r\n\r\n")
         if end < 0:
@@ -330,7 +330,7 @@ class Engine:
             conn.left -= len(body)
         return True
 
-    # -- the end of a request
+    # -- completion
 
     def _fail(self, conn: Conn, why: str) -> None:
         self.tally.failure(why, conn.begun)

@@ -1,7 +1,7 @@
-"""Buckets with more keys than anybody would wait to PUT: written into the catalogs of a stopped cluster.
+"""Fills a bucket with many empty objects by writing directly into the catalogs of a stopped cluster.
 
-The rows are what every drive has of an empty object once it is decided, so the cluster takes them for written. They
-are the same on all drives: one file of sorted rows is made, and each database takes a copy of it in.
+The rows match those of a committed empty object. They are the same on all drives, so one SST file is built and
+ingested into each catalog.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from node.storage_engine.catalog.engine import Engine, options_of
 
 
 def fill(folder: Path, bucket: str, like: str, keys: Iterable[str]) -> None:
-    """Copies of the empty object `like` under all `keys`, on all drives below `folder`."""
+    """Copies the empty object `like` to all `keys`, on every drive below `folder`."""
     catalogs = [path.parent for path in sorted(folder.glob("**/catalog/CURRENT"))]
     original = _record(catalogs[0], bucket, like)
     with tempfile.TemporaryDirectory(dir=folder) as scratch:

@@ -1,10 +1,9 @@
-"""make bench-guard: what protection costs. Two clusters side by side, with and without guards, in turns.
+"""Measures the overhead of HOLDFAST_GUARD by comparing two clusters, with and without it: make bench-guard
 
-Each pair of rounds does the same work on both clusters, one after the other, and who comes first changes
-(on off, off on, ...): caches, neighbours and slow drifts of the machine favour neither. After some pairs both
-clusters are started anew, because two starts of one program differ too. A figure is the median of what the
-pairs say, with the interval that holds the true median in 95 of 100 cases; it assumes nothing of the noise.
-A limit counts as kept or missed only where the whole interval says so. Nothing is asserted.
+Each pair of rounds runs the same work on both clusters in alternating order, so caches and machine drift favour
+neither. Both clusters are restarted after some pairs, because two starts of one program also differ. Each result is
+the median of the pairs with a distribution-free 95 % confidence interval. A limit counts as met or missed only if
+the entire interval is on one side of it.
 """
 
 from __future__ import annotations
@@ -35,30 +34,30 @@ from bench.run import RESULTS, CaseFailed, endpoints, load, machine_name
 from iam.signer import sign_headers
 from node.cli.client import console_of
 
-CONSOLE_PATH = "/admin/v1/cluster"  # what the console's first page asks for
+CONSOLE_PATH = "/admin/v1/cluster"  # requested by the console's first page
 CONFIDENCE = 0.95
 
 
 # ---- arithmetic ------------------------------------------------------------------------------------
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Estimate:
-    """A median with its interval; without one where there are too few values to tell."""
+    """A median and its confidence interval, which is None if there are too few values."""
 
     median: float
     low: float | None
     high: float | None
 
     def verdict(self, limit: float) -> str:
-        """Whether the cost is within the limit, as far as the interval tells."""
+        """Compares the confidence interval with `limit`."""
         if self.low is None or self.high is None:
             return "too few pairs"
         if self.high <= limit:
-            return "kept"
-        return "missed" if self.low > limit else "not shown"
+            return "met"
+        return "missed" if self.low > limit else "inconclusive"
 
 
 def estimate(values: Sequence[float]) -> Estimate:
-    """The median, and the narrowest pair of order statistics that holds the true one with SURE."""
+    """Returns the median with the narrowest pair of order statistics that contains the true one with CONFIDENCE."""
     ordered, count = sorted(values), len(values)
     outside = 0.0  # the chance that the true median is below the lowest `cut` values
     cut = 0
@@ -78,7 +77,7 @@ def percent_more(on: float, off: float) -> float:
 # ---- one round -------------------------------------------------------------------------------------
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Round:
-    """What a piece of work took: of the clock, and of all processes of the cluster."""
+    """The wall time and the cluster's CPU time per request for one workload."""
 
     request_ms: float
     cpu_ms: float
@@ -86,7 +85,7 @@ class Round:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pair:
-    """The same work with guards and without, by name, and the memory of a node after it."""
+    """One round of each workload with and without guards, and the mean node memory afterwards."""
 
     on: dict[str, Round]
     off: dict[str, Round]
@@ -100,23 +99,23 @@ def _s3(cluster: DevCluster, prefix: str, argv: str) -> Round:
     found = load(cluster, [*common, *argv.split(), *pids])
     if found["errors"]:
         raise CaseFailed(f"{prefix}: {found['error_kinds']}")
-    # Of a closed loop the mean time of a request is that of the clock by its connections.
+    # In a closed loop, mean latency is elapsed time times connections divided by requests.
     mean_ms = found["elapsed_s"] * 1e3 * found["conns"] / found["ops"]
     return Round(request_ms=mean_ms, cpu_ms=found["server_cpu_ms_per_op"])
 
 
 def upload(cluster: DevCluster, seconds: float) -> Round:
-    """64 MiB each, over two connections."""
+    """Uploads 64 MiB objects over two connections."""
     return _s3(cluster, "large/", f"--op put --size 64M --conns 2 --keys 8 --duration {seconds}")
 
 
 def small(cluster: DevCluster, seconds: float) -> Round:
-    """Seven GETs to three PUTs of 4 KiB, over eight connections."""
+    """Sends 70 % GETs and 30 % PUTs of 4 KiB over eight connections."""
     return _s3(cluster, "small/", f"--op mixed --size 4K --conns 8 --keys 500 --duration {seconds}")
 
 
 def console(cluster: DevCluster, seconds: float) -> Round:
-    """The console's view of the cluster, over one connection."""
+    """Requests the cluster status from the admin API over one connection."""
     where = urlsplit(console_of(cluster.endpoints[0]))
     connection = http.client.HTTPConnection(where.hostname or "", where.port, timeout=10)
     took: list[float] = []
@@ -149,7 +148,7 @@ WORK: dict[str, Callable[[DevCluster, float], Round]] = {
 
 # ---- the run ---------------------------------------------------------------------------------------
 def start(guard: str) -> DevCluster:
-    """A cluster that has done some of everything: what is made once is nobody's cost."""
+    """Starts a cluster and warms it up with every workload, so that one-time costs are not measured."""
     cluster = DevCluster(scratch_dir(), {"HOLDFAST_GUARD": guard})
     try:
         cluster.start()
@@ -181,7 +180,7 @@ def measure_pair(on: DevCluster, off: DevCluster, number: int, seconds: float) -
 
 
 def run(starts: int, pairs: int, seconds: float, screen: Console) -> Iterator[Pair]:
-    """The pairs, one after the other: whoever loses patience has those so far."""
+    """Yields each pair as it completes, so that an interrupted run still has results."""
     for number in range(starts):
         clusters: dict[str, DevCluster] = {}
         try:
@@ -198,7 +197,7 @@ def run(starts: int, pairs: int, seconds: float, screen: Console) -> Iterator[Pa
 # ---- the result ------------------------------------------------------------------------------------
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cost:
-    """What guards cost in one respect, beside its limit."""
+    """One measured overhead and its limit."""
 
     name: str
     unit: str
@@ -207,7 +206,7 @@ class Cost:
 
 
 def costs(pairs: Sequence[Pair]) -> list[Cost]:
-    """Time by kind of work, CPU over all kinds (each counts the same), memory of a node."""
+    """Returns the time and CPU overhead of each workload, their mean CPU overhead, and the memory overhead."""
     rows = []
     for name in WORK:
         more = [percent_more(p.on[name].request_ms, p.off[name].request_ms) for p in pairs]
@@ -226,7 +225,7 @@ def costs(pairs: Sequence[Pair]) -> list[Cost]:
 
 
 def table(rows: Sequence[Cost]) -> Table:
-    out = Table(title="what guards cost")
+    out = Table(title="overhead of guards")
     for name in ("", "median", "95 % interval", "limit", ""):
         out.add_column(name, justify="right" if name else "left", no_wrap=True)
     for row in rows:
@@ -241,9 +240,11 @@ def table(rows: Sequence[Cost]) -> Table:
 def main() -> int:
     top = argparse.ArgumentParser(prog="python -m bench.guard", description=__doc__)
     top.formatter_class = argparse.RawDescriptionHelpFormatter
-    top.add_argument("--starts", type=int, default=3, help="of both clusters")
-    top.add_argument("--pairs", type=int, default=6, help="of rounds after each start")
-    top.add_argument("--seconds", type=float, default=3.0, help="of each kind of work in a round")
+    top.add_argument("--starts", type=int, default=3, help="how often to start both clusters")
+    top.add_argument("--pairs", type=int, default=6, help="pairs of rounds after each start")
+    top.add_argument(
+        "--seconds", type=float, default=3.0, help="duration of each workload in a round"
+    )
     args = top.parse_args()
     screen = Console()
     pairs: list[Pair] = []
@@ -261,7 +262,7 @@ def main() -> int:
     }  # fmt: skip
     path.write_text(json.dumps(kept, indent=1))
     screen.print(table(rows))
-    screen.print(f"kept in {path}")
+    screen.print(f"results saved in {path}")
     return 0
 
 

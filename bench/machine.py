@@ -1,4 +1,4 @@
-"""What the kernel says of processes and of the machine: CPU, memory, bytes written (/proc)."""
+"""Reads CPU time, memory and I/O counters of processes and of the machine from /proc."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ TICK = os.sysconf("SC_CLK_TCK")
 
 
 def _stat(pid: int) -> list[bytes] | None:
-    """Fields of /proc/PID/stat from the third (state) on; None when the process is gone."""
+    """Returns the fields of /proc/PID/stat from the third (state) onward, or None if the process has exited."""
     try:
         return Path(f"/proc/{pid}/stat").read_bytes().rsplit(b")", 1)[1].split()
     except OSError:
@@ -20,7 +20,7 @@ def _stat(pid: int) -> list[bytes] | None:
 
 
 def with_descendants(pids: list[int]) -> list[int]:
-    """The processes and all their children's children."""
+    """Returns the processes and all their descendants."""
     children = collections.defaultdict(list)
     for entry in filter(str.isdigit, os.listdir("/proc")):
         if stat := _stat(int(entry)):
@@ -32,7 +32,7 @@ def with_descendants(pids: list[int]) -> list[int]:
 
 
 def children(pid: int) -> list[int]:
-    """Direct children, lowest pid first."""
+    """Returns the direct children of a process, lowest PID first."""
     found = []
     for entry in filter(str.isdigit, os.listdir("/proc")):
         if (stat := _stat(int(entry))) and int(stat[1]) == pid:
@@ -41,7 +41,7 @@ def children(pid: int) -> list[int]:
 
 
 def cpu_ticks(pids: list[int]) -> dict[int, tuple[int, int]]:
-    """User and system ticks by process, with those of children it has reaped."""
+    """Returns the user and system ticks of each process, including those of its reaped children."""
     found = {}
     for pid in pids:
         if stat := _stat(pid):
@@ -51,7 +51,7 @@ def cpu_ticks(pids: list[int]) -> dict[int, tuple[int, int]]:
 
 
 def ticks_by_thread_kind(pids: list[int]) -> dict[int, tuple[int, int]]:
-    """Ticks of each process's first thread, which has the event loop, and of all others."""
+    """Returns the ticks of each process's main thread, which runs the event loop, and of its other threads."""
     found = {}
     for pid, (user, system) in cpu_ticks(pids).items():
         with contextlib.suppress(OSError):
@@ -64,7 +64,7 @@ def ticks_by_thread_kind(pids: list[int]) -> dict[int, tuple[int, int]]:
 def cpu_between(
     before: dict[int, tuple[int, int]], after: dict[int, tuple[int, int]]
 ) -> tuple[float, float]:
-    """User and system seconds that passed between two readings."""
+    """Returns the user and system seconds used between two readings."""
     user = sum(a[0] - before.get(pid, (0, 0))[0] for pid, a in after.items())
     system = sum(a[1] - before.get(pid, (0, 0))[1] for pid, a in after.items())
     return user / TICK, system / TICK
@@ -81,7 +81,7 @@ def _sum_of_field(pids: list[int], file: str, field: str) -> int:
 
 
 def switches(pids: list[int]) -> int:
-    """How often threads of the processes went to sleep, since they began. Those that have ended count no more."""
+    """Returns the total voluntary context switches of the processes' current threads."""
     total = 0
     for pid in pids:
         for status in Path(f"/proc/{pid}/task").glob("*/status"):
@@ -93,21 +93,21 @@ def switches(pids: list[int]) -> int:
 
 
 def pss_bytes(pids: list[int], kind: str = "") -> int:
-    """Proportional set size: memory shared between processes counts once.
+    """Returns the total proportional set size, in which shared memory counts once.
 
-    `kind`: all, or Anon (heaps), Shmem (shared buffers), File (programs and mapped files).
+    `kind` is "" (all), "Anon" (heaps), "Shmem" (shared buffers) or "File" (programs and mapped files).
     """
     return _sum_of_field(pids, "smaps_rollup", f"Pss_{kind}:" if kind else "Pss:") * 1024
 
 
 def written_bytes(pids: list[int]) -> int:
-    """Bytes the processes caused to be written to a block device."""
+    """Returns the bytes that the processes caused to be written to block devices."""
     return _sum_of_field(pids, "io", "write_bytes:")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MachineTicks:
-    """Ticks of all cores since boot."""
+    """CPU ticks of all cores since boot."""
 
     total: int
     idle: int

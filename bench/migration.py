@@ -2,8 +2,8 @@
 
     python -m bench.migration [--objects 1500] [--size 1024] [--runs 3]
 
-The runs alternate, so that both tools meet the same machine. The CPU time is that of every process involved: the node
-with its drives, MinIO, and the tool's own commands. It includes the time in which a migration waits for its first turn.
+The runs alternate, so that machine load affects both tools equally. CPU time covers the node with its drives, MinIO
+and the tool's commands, including the time in which a migration waits for its first job run.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def _cpu_s(pid: int) -> float:
 
 
 class Comparison:
-    """One MinIO with a filled bucket, and one node that receives it again and again."""
+    """A MinIO server with a source bucket, and a node that receives a new copy of it in each run."""
 
     def __init__(self, servers: Servers, objects: int, size: int) -> None:
         self._servers, self._objects = servers, objects
@@ -52,7 +52,7 @@ class Comparison:
         end = time.monotonic() + _TIMEOUT_S
         while "copy" not in self._api.reports(bucket):
             if time.monotonic() > end:
-                raise TimeoutError(f"the migration into {bucket} did not end")
+                raise TimeoutError(f"the migration into {bucket} timed out")
             time.sleep(_POLL_S)
         self._api.pause(bucket)
 

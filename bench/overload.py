@@ -1,10 +1,9 @@
-"""python -m bench.overload: more clients than a cluster can serve, and what becomes of its memory and of the others.
+"""Measures a cluster's memory and latency under more uploads than it can serve: python -m bench.overload
 
-256 uploads of 1 GiB are tried at once, spread over the nodes (or all at one, with --node), beside clients that send
-a byte a second and two that do small reads and writes, one request after another. Who is told SlowDown comes
-again after a second or so. Printed: the memory of each node with its drive processes beside its limit, how long
-refusals took (for clients in the crowd, for one alone, and by the nodes' logs), what the nodes did not foresee,
-how many uploads made progress, and what the small requests felt. Nothing is asserted.
+256 concurrent uploads of 1 GiB go to all nodes (or to one, with --node), along with clients that send one byte per
+second and two clients that send small requests. An upload that gets SlowDown retries after about a second. Prints
+each node's memory, the latency of rejections (for the uploaders, for a separate probe and from the nodes' logs),
+unexpected errors, the number of uploads that made progress, and the latency of the small requests.
 """
 
 from __future__ import annotations
@@ -36,20 +35,20 @@ from bench.signer import Signer
 GIB = 1 << 30
 CHUNK = bytes(256 * 1024)
 SETTLE_S = 5.0
-RETRY_S = 1.0  # what Retry-After says
+RETRY_S = 1.0  # matches Retry-After
 
 
 @dataclass(slots=True)
 class Responses:
-    """What the clients were told, and when."""
+    """The responses and progress of the upload clients."""
 
     refusals_s: list[float] = field(default_factory=list)
     other: Counter[str] = field(default_factory=Counter)
-    sent_bytes: Counter[int] = field(default_factory=Counter)  # of each upload
+    sent_bytes: Counter[int] = field(default_factory=Counter)  # by upload
 
 
 def upload_head(signer: Signer, host: str, number: int) -> bytes:
-    """Of an upload that waits for 100 Continue."""
+    """Returns the request head of an upload that waits for 100 Continue."""
     target, _ = signer.presign("PUT", host, f"/bench/large/{number}")
     return (
         f"PUT {target} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {GIB}\r\n"
@@ -58,9 +57,9 @@ def upload_head(signer: Signer, host: str, number: int) -> bytes:
 
 
 def probe_rejections(endpoints: list[str], keys: tuple[str, str], seconds: float) -> list[float]:
-    """How long refusals take for one client that does nothing else: connection, request, answer.
+    """Returns the latency of each rejection, including the connection setup, for an otherwise idle client.
 
-    Clients of the crowd share a loop that is busy with sending, and feel that, too.
+    The upload clients' own measurements include the delay of their busy event loop.
     """
     signer, until = Signer(*keys, "us-east-1"), time.monotonic() + seconds
     took_s = []
@@ -79,14 +78,14 @@ def probe_rejections(endpoints: list[str], keys: tuple[str, str], seconds: float
 
 
 class UploadClients:
-    """All clients that upload, on one loop. They wait for 100 Continue, as the AWS SDKs do."""
+    """The upload clients, which share one event loop. They wait for 100 Continue, as the AWS SDKs do."""
 
     def __init__(self, cluster: DevCluster, told: Responses) -> None:
         self._signer = Signer(cluster.access_key, cluster.secret_key, "us-east-1")
         self._told = told
 
     async def upload(self, endpoint: str, number: int, piece: bytes, pause_s: float) -> None:
-        """Tries to upload 1 GiB, again and again."""
+        """Repeats a 1 GiB upload until it is cancelled."""
         where = urlsplit(endpoint)
         head = upload_head(self._signer, where.netloc, number)
         while True:
@@ -104,7 +103,7 @@ class UploadClients:
                 self._told.other[type(error).__name__] += 1
             finally:
                 writer.transport.abort()
-            await asyncio.sleep(random.uniform(0.0, 2 * RETRY_S))  # spread, as the SDKs do it
+            await asyncio.sleep(random.uniform(0.0, 2 * RETRY_S))  # jitter, as in the SDKs
 
     async def _send(
         self, writer: asyncio.StreamWriter, number: int, piece: bytes, pause_s: float
@@ -126,7 +125,7 @@ class UploadClients:
 
 
 def node_mib(cluster: DevCluster) -> list[dict[str, int]]:
-    """Of each node with its drive processes: all memory, and its kinds."""
+    """Returns the memory of each node with its drive processes, in total and by kind."""
     kinds = {"all": "", "heaps": "Anon", "buffers": "Shmem", "files": "File"}
     return [
         {name: machine.pss_bytes(pids, kind) // MIB for name, kind in kinds.items()}
@@ -167,19 +166,19 @@ async def overload(cluster: DevCluster, args: argparse.Namespace) -> dict[str, A
     return {
         "uploads with progress": len(moved),
         "MiB/s": round(sum(moved) / args.seconds, 1),
-        "refusals, in the crowd": latency_summary(told.refusals_s),
-        "refusals, alone": latency_summary(await asyncio.wrap_future(one)),
+        "rejections, uploaders": latency_summary(told.refusals_s),
+        "rejections, probe": latency_summary(await asyncio.wrap_future(one)),
         **logged(cluster),
-        "other answers": dict(told.other),
+        "other responses": dict(told.other),
         "small requests": small.result(),
         "node MiB before": rest,
-        "node MiB at most": highest,
+        "node MiB peak": highest,
         "node MiB afterwards": node_mib(cluster),
     }
 
 
 def logged(cluster: DevCluster) -> dict[str, Any]:
-    """What the nodes say of requests: their own time over refusals, and errors that nobody foresaw."""
+    """Returns the rejection latencies and the unexpected errors in the nodes' logs."""
     refusals_s, unforeseen = [], []
     for path in cluster.folder.glob("data/node*/log"):
         for text in path.read_text(errors="replace").splitlines():
@@ -189,11 +188,11 @@ def logged(cluster: DevCluster) -> dict[str, Any]:
                     refusals_s.append(float(line["seconds"]))
                 elif line["event"] == "unexpected error":
                     unforeseen.append(text)
-    return {"refusals, by the nodes": latency_summary(refusals_s), "unforeseen errors": unforeseen}
+    return {"rejections, node logs": latency_summary(refusals_s), "unexpected errors": unforeseen}
 
 
 def small_requests(cluster: DevCluster, chosen: list[str], seconds: float) -> dict[str, Any]:
-    """What two well-behaved clients feel, from a process of their own."""
+    """Returns the latency of two ordinary clients that run in a separate process."""
     argv = [part for endpoint in chosen for part in ("--endpoint", endpoint)]
     argv += ["--bucket", "bench", "--op", "mixed", "--keys", "100", "--conns", "2"]
     found = load(cluster, [*argv, "--duration", str(seconds)])
@@ -215,14 +214,16 @@ def main() -> int:
     top = argparse.ArgumentParser(prog="python -m bench.overload", description=__doc__)
     top.formatter_class = argparse.RawDescriptionHelpFormatter
     top.add_argument("--uploads", type=int, default=256)
-    top.add_argument("--slow", type=int, default=16, help="clients that send a byte a second")
+    top.add_argument(
+        "--slow", type=int, default=16, help="number of clients that send one byte per second"
+    )
     top.add_argument(
         "--client-mib-s",
         type=float,
-        help="the speed of each upload's network; without it all are limited by the cores of this machine alone,"
-        " which the clients and every node share, and a node's answers wait for a core",
+        help="bandwidth of each upload; without it the clients saturate the cores that they share "
+        "with the nodes, which delays responses",
     )
-    top.add_argument("--node", type=int, choices=range(1, 5), help="all clients at this one")
+    top.add_argument("--node", type=int, choices=range(1, 5), help="send all requests to this node")
     top.add_argument("--seconds", type=float, default=40.0)
     top.add_argument("--memory", default="512MiB", help="HOLDFAST_MEMORY_LIMIT")
     args = top.parse_args()

@@ -1,10 +1,10 @@
-"""What the predictor of failing drives is worth, on generated traces: lead time, misses, false alarms.
+"""Evaluates drive failure prediction on synthetic traces: lead time, misses and false alarms.
 
     python -m bench.prediction --groups 20 --days 30
 
-Each group has four drives of one node. All share a load that goes with the day; each has noise, hiccups of a window,
-and about once a week half an hour in which something else uses it (a backup, a self-test). In every group one drive
-dies: three of four get slower over hours or days and throw errors more and more often, one of four gives no sign.
+Each group has the four drives of one node, under a shared daily load cycle. Each drive has noise, one-window
+latency spikes, and up to half an hour of outside activity (a backup or self-test) about once a week. One drive per
+group fails. Three in four failures follow hours or days of rising latency and errors; the others give no warning.
 """
 
 from __future__ import annotations
@@ -23,28 +23,28 @@ HOUR = DAY // 24
 
 @dataclass(slots=True)
 class Outcome:
-    """`lead_h`: hours between alarm and death of the drives that gave signs; false alarms of the others."""
+    """The totals over all groups. `lead_h` has the hours from alarm to failure for each predicted failure."""
 
     lead_h: list[float] = field(default_factory=list)
     missed: int = 0
-    silent: int = 0
+    sudden: int = 0
     false_alarms: int = 0
     healthy_days: float = 0.0
 
 
 @dataclass(slots=True)
 class Drive:
-    """One trace, window by window."""
+    """Generates one drive's latency trace, one window at a time."""
 
     rng: random.Random
-    dies: int | None = None  # window
-    onset: int = 0  # windows from the first sign to the death; 0: no sign
-    worst: float = 0.0  # doublings at the end
+    dies: int | None = None  # the window in which it fails
+    onset: int = 0  # windows from the first symptom to the failure; 0: no symptom
+    worst: float = 0.0  # latency doublings at the time of failure
     base: float = -8.0  # log2 of seconds: 4 ms
     busy_until: int = 0
 
     def latency(self, now: int, load: float) -> tuple[float, int]:
-        """Seconds of one window, and its errors."""
+        """Returns the latency in seconds and the error count for one window."""
         rng, errors = self.rng, 0
         doublings = self.base + load + rng.gauss(0, 0.5)
         if rng.random() < 0.0005:
@@ -61,7 +61,7 @@ class Drive:
 
 
 def play(rng: random.Random, days: int, outcome: Outcome) -> None:
-    """One group; the last drive dies in the last day."""
+    """Simulates one group, whose last drive fails at the end, and adds the result to `outcome`."""
     end = days * DAY
     drives = [Drive(rng, base=-8.0 + rng.uniform(-0.5, 0.5)) for _ in range(4)]
     doomed = drives[-1]
@@ -90,7 +90,7 @@ def play(rng: random.Random, days: int, outcome: Outcome) -> None:
             alarmed[number] = failing
     outcome.healthy_days += 4 * days - doomed.onset / DAY
     if not doomed.onset:
-        outcome.silent += 1
+        outcome.sudden += 1
     elif first is None:
         outcome.missed += 1
     else:
@@ -113,18 +113,18 @@ def main() -> None:
     args = top.parse_args()
     found = evaluate(args.groups, args.days, args.seed)
     signs = len(found.lead_h) + found.missed
-    print(f"drives that died with signs before   {signs}, of these foreseen {len(found.lead_h)}")
+    print(f"failures with symptoms     {signs}, predicted {len(found.lead_h)}")
     if found.lead_h:
         ranked = sorted(found.lead_h)
         tenth = ranked[len(ranked) // 10]
         print(
-            f"lead time                            median {statistics.median(ranked):.1f} h, tenth {tenth:.1f} h"
+            f"lead time                  median {statistics.median(ranked):.1f} h, p10 {tenth:.1f} h"
         )
-    print(f"drives that died without a sign      {found.silent}, foreseen 0")
+    print(f"failures without symptoms  {found.sudden}, predicted 0")
     months = found.healthy_days / 30
     print(
-        f"false alarms                         {found.false_alarms} in {months:.0f} drive months, "
-        f"{found.false_alarms / months:.3f} a month"
+        f"false alarms               {found.false_alarms} in {months:.0f} drive months, "
+        f"{found.false_alarms / months:.3f} per month"
     )
 
 

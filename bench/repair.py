@@ -1,8 +1,8 @@
-"""python -m bench.repair: what repair costs clients. One cluster, with and without repair under way, in turns.
+"""Measures the effect of background repair on client latency: python -m bench.repair
 
-A node is dark while objects are written, so each of them lacks four of its sixteen shards when it returns. Then
-a small load of GETs and PUTs is measured in rounds: repair paused, repair at work, the other way round, and so on.
-Prints the latencies, their ratios, and what repair got done beside the load. Nothing is asserted.
+Objects are written while one node is offline, so each is missing four of its sixteen shards. A light load of GETs
+and PUTs then runs in rounds, alternately with repair paused and running. Prints the latencies, their ratios and the
+repair rate.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ SETTLE_S = 1.0
 
 
 class RepairBenchmark:
-    """A cluster whose repair is switched on and off between the rounds."""
+    """Runs load rounds on a cluster and pauses or resumes repair between them."""
 
     def __init__(self, cluster: DevCluster, args: argparse.Namespace) -> None:
         self.cluster, self.args = cluster, args
@@ -41,7 +41,7 @@ class RepairBenchmark:
         )
 
     def heal(self, *, paused: bool | None = None) -> dict[str, Any]:
-        """What repair says of itself, after it was paused or resumed."""
+        """Returns the repair status, after pausing or resuming repair if `paused` is given."""
         method, body = ("GET", None) if paused is None else ("POST", {"paused": paused})
         answer: dict[str, Any] = self.admin.request(method, "/admin/v1/heal", body=body)
         return answer
@@ -54,7 +54,7 @@ class RepairBenchmark:
         )
 
     def round(self, *, repairing: bool) -> dict[str, Any]:
-        """Latencies of a small mixed load; `repaired`: objects a second beside it."""
+        """Runs a light mixed load and returns its latencies and the objects repaired per second."""
         before = self.heal(paused=not repairing)["repaired"]
         time.sleep(SETTLE_S)
         argv = [part for e in self.cluster.endpoints for part in ("--endpoint", e)]
@@ -68,7 +68,7 @@ class RepairBenchmark:
 
 
 def run(args: argparse.Namespace) -> list[tuple[dict[str, Any], dict[str, Any]]]:
-    """-> pairs of rounds: without repair, with it."""
+    """Returns pairs of rounds: without repair and with it."""
     folder = scratch_dir()
     cluster = DevCluster(folder, {"HOLDFAST_DURABILITY": "strict"})
     try:
@@ -83,7 +83,7 @@ def run(args: argparse.Namespace) -> list[tuple[dict[str, Any], dict[str, Any]]]
         for number in range(args.rounds):
             first = bool(
                 number % 2
-            )  # who comes first changes: caches and neighbours favour neither
+            )  # alternate the order, so that caches and machine load favour neither
             found = {on: measured.round(repairing=on) for on in (first, not first)}
             pairs.append((found[False], found[True]))
             print(line(*pairs[-1]), flush=True)
@@ -110,7 +110,7 @@ def ratio(off: dict[str, Any], on: dict[str, Any], name: str) -> float:
 def main() -> int:
     top = argparse.ArgumentParser(prog="python -m bench.repair", description=__doc__)
     top.formatter_class = argparse.RawDescriptionHelpFormatter
-    top.add_argument("--objects", type=int, default=12000, help="that lack shards")
+    top.add_argument("--objects", type=int, default=12000, help="number of degraded objects")
     top.add_argument("--size", default="4K")
     top.add_argument("--conns", type=int, default=2)
     top.add_argument("--rounds", type=int, default=6)

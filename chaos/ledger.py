@@ -1,20 +1,18 @@
-"""The ledger: a client that writes unique values through a fault and holds the cluster to them.
+"""A verifying client: writes unique values during faults and checks every read against the acknowledged writes.
 
-Theory of operation.  Every worker owns slots (keys) of its own and has one request at a time, so
-for each slot the values that a read may return are known exactly:
+Each worker owns its keys and sends one request at a time, so the values that a read may return are known exactly:
 
-    acked write v        possible = {v} and every earlier write whose outcome is unknown
-    unknown outcome v    possible gains v (a 5xx or a broken connection may have taken effect)
-    read returned v      must be in possible; from then on only v, or unknown writes not yet seen
+    acknowledged write v   possible = {v} and every earlier write whose outcome is unknown
+    unknown outcome v      possible gains v (a write that got a 5xx or a broken connection may have taken effect)
+    read returned v        v must be possible; afterwards only v and unknown writes not yet seen are
 
-So a lost acknowledged write, a value that comes back after a newer one, and an unknown write that
-was seen and vanished are each found; a value is compared bit by bit.  Version 0 is "absent".
+This detects lost writes, stale reads, and unknown writes that appear and then vanish. Version 0 means "absent".
 
     python -m chaos.ledger write  --endpoints H:P,H:P --journal FILE --seconds 20
     python -m chaos.ledger verify --endpoints H:P,H:P --journal FILE
 
-`write` ends after --seconds or when its standard input closes or says a line, whichever is first;
-both print one JSON object.  Times are CLOCK_MONOTONIC, which all processes of a machine share.
+`write` stops after --seconds, or earlier when its standard input closes or delivers a line. Both commands print
+one JSON object. Times are CLOCK_MONOTONIC, which all processes of a machine share.
 """
 
 from __future__ import annotations
@@ -322,7 +320,7 @@ def verify(args: argparse.Namespace) -> dict[str, Any]:
 def parser() -> argparse.ArgumentParser:
     top = argparse.ArgumentParser(prog="python -m chaos.ledger", description=__doc__)
     top.formatter_class = argparse.RawDescriptionHelpFormatter
-    top.add_argument("verb", choices=["write", "verify"])
+    top.add_argument("command", choices=["write", "verify"])
     top.add_argument("--endpoints", required=True, help="host:port, separated by commas")
     top.add_argument(
         "--journal", required=True, help="file that passes the expected values from write to verify"
@@ -354,7 +352,7 @@ def parser() -> argparse.ArgumentParser:
 
 def main(argv: list[str] | None = None) -> int:
     args = parser().parse_args(argv)
-    print(json.dumps(write(args) if args.verb == "write" else verify(args)))
+    print(json.dumps(write(args) if args.command == "write" else verify(args)))
     return 0
 
 

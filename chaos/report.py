@@ -60,7 +60,7 @@ def table(results: Sequence[Result]) -> list[Row]:
 OVERVIEW = {
     "requests": "requests",
     "failed": "failed",
-    "stall_s": "longest",
+    "stall_s": "longest request",
     "detected_s": "detected after",
     "back_s": "recovered after",
     "repaired_s": "repaired after",
@@ -70,7 +70,7 @@ OVERVIEW = {
 
 def overview(results: Sequence[Result]) -> list[str]:
     """Returns a Markdown table with one row for each scenario."""
-    heads = ["scenario", *OVERVIEW.values(), "verdict"]
+    heads = ["scenario", *OVERVIEW.values(), "result"]
     lines = [f"| {' | '.join(heads)} |", f"| {' | '.join(['---'] * len(heads))} |"]
     for result in results:
         cells = [_with_unit(name, result.figures.get(name)) for name in OVERVIEW]
@@ -90,7 +90,10 @@ def _with_unit(name: str, value: float | None) -> str:
 def markdown(results: Sequence[Result], description: str) -> str:
     """Returns two Markdown tables: the overview, and each measurement with its limit and target."""
     lines = [f"Environment: {description}.", "", *overview(results), ""]
-    lines += ["| situation | figure | measured | limit | aim |", "| --- | --- | --- | --- | --- |"]
+    lines += [
+        "| scenario | measurement | value | limit | target |",
+        "| --- | --- | --- | --- | --- |",
+    ]
     lines += [
         f"| {row.situation} | {row.what} | {row.measured} | {row.limit} | {row.aim} |"
         for row in table(results)

@@ -204,7 +204,7 @@ class Upload:
 def main(argv: list[str] | None = None) -> int:
     top = argparse.ArgumentParser(prog="python -m chaos.upload", description=__doc__)
     top.formatter_class = argparse.RawDescriptionHelpFormatter
-    top.add_argument("verb", choices=["put", "verify"])
+    top.add_argument("command", choices=["put", "verify"])
     top.add_argument("--endpoint", required=True)
     top.add_argument("--bucket", default="ledger")
     top.add_argument("--key", default="big")
@@ -220,7 +220,7 @@ def main(argv: list[str] | None = None) -> int:
     top.add_argument("--timeout", type=float, default=900, help="seconds per request")
     args = top.parse_args(argv)
     upload = Upload(args)
-    print(json.dumps(upload.put() if args.verb == "put" else upload.verify()), flush=True)
+    print(json.dumps(upload.put() if args.command == "put" else upload.verify()), flush=True)
     return 0
 
 

@@ -1,14 +1,14 @@
-"""python -m chaos.lab: the laboratory by hand.
+"""Controls the power-off laboratory from the command line: python -m chaos.lab
 
 up --nodes 4 --drives 4 -- python3 server.py --node {node} --listen {ip}:9000
 status | down | logs 2 | exec client -- curl http://node1:9000/
 
-poweroff 2    link cut silently, page cache lost, then SIGKILL: peers receive no FIN, RST or ARP
+poweroff 2    link cut, page cache lost, then SIGKILL: peers receive no FIN, RST or ARP
 poweron 2     new network stack, drives mounted (journal replay), command run
 kill 2        SIGKILL with the link up: FIN and RST do reach the peers;  term 2: SIGTERM
 start 2       runs the command again
 hang 2        SIGSTOP: the kernel still ACKs and accepts;  hang 2 --host: the whole host freezes
-resume 2      undoes either hang
+resume 2      reverses either hang
 unplug 2 | plug 2           cable out / in, processes keep running
 partition '1,2|3,4'         both directions;  '1>3' drops only 1 -> 3;  '2|*' cuts 2 from all
 heal                        removes all partitions
@@ -56,15 +56,15 @@ def parser() -> argparse.ArgumentParser:
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    sub = top.add_subparsers(dest="verb", required=True)
+    sub = top.add_subparsers(dest="action", required=True)
 
-    def verb(name: str, *numbers: str) -> argparse.ArgumentParser:
+    def add(name: str, *numbers: str) -> argparse.ArgumentParser:
         made = sub.add_parser(name, parents=[common])
         for number in numbers:
             made.add_argument(number, type=int)
         return made
 
-    up = verb("up")
+    up = add("up")
     up.add_argument("--nodes", type=int, default=4)
     up.add_argument("--drives", type=int, default=4)
     up.add_argument("--drive-size", type=size_mb, default=256, help="such as 256M or 2G (sparse)")
@@ -72,20 +72,20 @@ def parser() -> argparse.ArgumentParser:
     up.add_argument("--cwd")
     up.add_argument("--no-start", action="store_true")
     for name in ("down", "status", "heal"):
-        verb(name)
+        add(name)
     for name in ("poweroff", "poweron", "kill", "term", "start", "resume", "unplug", "plug"):
-        verb(name, "node")
-    verb("hang", "node").add_argument("--host", action="store_true")
-    verb("partition").add_argument("spec")
-    slow = verb("slow", "node")
+        add(name, "node")
+    add("hang", "node").add_argument("--host", action="store_true")
+    add("partition").add_argument("spec")
+    slow = add("slow", "node")
     slow.add_argument("off", nargs="?", choices=["off"])
     for option in ("delay", "jitter", "loss", "rate"):
         slow.add_argument(f"--{option}", type=float, default=0)
-    drive = verb("drive", "node", "drive")
+    drive = add("drive", "node", "drive")
     drive.add_argument("fault", choices=FAULTS)
     drive.add_argument("args", nargs="*")
-    verb("exec").add_argument("host")
-    verb("logs").add_argument("host")
+    add("exec").add_argument("host")
+    add("logs").add_argument("host")
     return top
 
 
@@ -123,13 +123,13 @@ def main(argv: list[str]) -> int:
     if "--" in argv:
         command, argv = argv[argv.index("--") + 1 :], argv[: argv.index("--")]
     args = parser().parse_args(argv)
-    if args.verb == "up":
+    if args.action == "up":
         return up(args, command)
-    if args.verb == "down":
+    if args.action == "down":
         Lab(name=args.name).down()
         return 0
     lab = Lab.attach(args.name)
-    match args.verb:
+    match args.action:
         case "status":
             print(json.dumps(lab.status(), indent=1))
         case "exec":
@@ -142,7 +142,7 @@ def main(argv: list[str]) -> int:
         case "partition":
             lab.fabric.partition(args.spec)
         case "unplug" | "plug":
-            getattr(lab.fabric, args.verb)(args.node)
+            getattr(lab.fabric, args.action)(args.node)
         case "slow" if args.off:
             lab.fabric.unslow(args.node)
         case "slow":
@@ -152,7 +152,7 @@ def main(argv: list[str]) -> int:
         case "drive":
             return drive_fault(lab, args)
         case _:
-            getattr(lab, args.verb)(args.node)
+            getattr(lab, args.action)(args.node)
     return 0
 
 

@@ -1,5 +1,5 @@
 #!/bin/sh
-# The node is neither started nor restarted: it needs its settings first, and its cluster goes one by one.
+# Does not start or restart the node: it must be configured first, and nodes must restart one at a time.
 set -e
 getent passwd holdfast >/dev/null ||
   useradd --system --user-group --home-dir /var/lib/holdfast --shell /usr/sbin/nologin holdfast

@@ -15,7 +15,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
-{{- /* Where a node's name goes on behind that of its pod. */}}
+{{- /* The DNS suffix that follows a pod's name in its node name. */}}
 {{- define "holdfast.domain" -}}
 {{ include "holdfast.fullname" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
@@ -24,7 +24,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{ .Values.secrets.existing | default (printf "%s-secrets" (include "holdfast.fullname" .)) }}
 {{- end }}
 
-{{- /* The secret with the certificate; nothing without TLS. */}}
+{{- /* The name of the TLS Secret, or empty without TLS. */}}
 {{- define "holdfast.certificate" -}}
 {{- if .Values.tls.existing }}{{ .Values.tls.existing }}
 {{- else if .Values.tls.issuer }}{{ include "holdfast.fullname" . }}-tls{{ end }}
@@ -46,10 +46,10 @@ The StatefulSets, in the order of HOLDFAST_VOLUMES: one for each pool, or for ea
 {{- $name := printf "%s-%s" $fullname $pool.name }}
 {{- if .name }}{{ $name = printf "%s-%s" $name .name }}{{ end }}
 {{- if ne (len (.hosts | default list)) (ternary (int .nodes) 0 (not (empty $pool.paths))) }}
-{{- fail (printf "pool %s: `paths` go with as many `hosts` as there are nodes" $pool.name) }}
+{{- fail (printf "pool %s: `hosts` and `paths` must be set together, with as many `hosts` as there are nodes" $pool.name) }}
 {{- end }}
 {{- if and $pool.paths (ne (len $pool.paths) (int $pool.drives)) }}
-{{- fail (printf "pool %s: give as many `paths` as there are drives" $pool.name) }}
+{{- fail (printf "pool %s: list as many `paths` as there are drives" $pool.name) }}
 {{- end }}
 {{- $sets = append $sets (dict "name" $name "pool" $number "site" (.name | default "") "nodes" (int .nodes)
       "drives" (int $pool.drives) "size" $pool.size "storageClass" ($pool.storageClass | default "")
@@ -72,8 +72,8 @@ The StatefulSets, in the order of HOLDFAST_VOLUMES: one for each pool, or for ea
 {{- end }}
 
 {{- /*
-"yes" where the cluster can be written to without any one node: as erasure/geometry.py has it, pools of three nodes and
-more with at least the parity that makes up for one node's drives in a set.
+"yes" if the cluster accepts writes with any one node offline. As in erasure/geometry.py, every pool needs at least
+three nodes and enough parity to cover one node's drives in an erasure set.
 */}}
 {{- define "holdfast.sparesOne" -}}
 {{- $spares := true }}
@@ -134,7 +134,7 @@ default an upgrade adds it to an existing release only when the pools change, wh
 {{- end }}
 {{- end }}
 
-{{- /* Tells the admission policy which pools an update may drop. */}}
+{{- /* Lists the pools that the admission policy allows an update to drop. */}}
 {{- define "holdfast.removedPools" -}}
 holdfast/removed-pools: {{ .Values.removedPools | default list | join "," | quote }}
 {{- end }}

@@ -9,7 +9,7 @@ metadata:
 spec:
   secretName: {{ include "holdfast.certificate" . }}
   issuerRef: {{- toYaml .Values.tls.issuer | nindent 4 }}
-  usages: [digital signature, key encipherment, server auth, client auth] # each node is both
+  usages: [digital signature, key encipherment, server auth, client auth] # nodes are both servers and clients
   dnsNames:
     {{- range $set := include "holdfast.sets" . | fromJsonArray }}
     {{- range until (int .nodes) }}

@@ -5,7 +5,7 @@ metadata:
   name: {{ include "holdfast.fullname" . }}
   labels: {{- include "holdfast.labels" . | nindent 4 }}
 spec:
-  # Of all pools and sites together.
+  # Applies across all pools and sites.
   maxUnavailable: {{ include "holdfast.sparesOne" . | empty | ternary 0 1 }}
   selector:
     matchLabels: {{- include "holdfast.selector" . | nindent 6 }}

@@ -1,4 +1,4 @@
-{{- /* Drives that are mounted on the machines: each is bound to its node's claim, so the node stays with its machine. */}}
+{{- /* Local drives. Each volume is bound to its node's claim, which pins the node to its host. */}}
 {{- range $set := include "holdfast.sets" . | fromJsonArray }}
 {{- range $node, $host := .hosts }}
 {{- range $number, $path := $set.paths }}

@@ -1,4 +1,4 @@
-# For clients: the nodes that can serve them.
+# The client service. It routes to ready nodes only.
 apiVersion: v1
 kind: Service
 metadata:
@@ -16,7 +16,7 @@ spec:
     - {name: s3, port: 9000, targetPort: s3}
     - {name: console, port: 9001, targetPort: console}
 ---
-# The nodes' names among themselves: they have to hear each other before they are ready.
+# DNS names for traffic between nodes, which must reach each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:

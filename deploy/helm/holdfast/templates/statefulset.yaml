@@ -20,7 +20,7 @@ metadata:
 spec:
   serviceName: {{ $fullname }}-nodes
   replicas: {{ .nodes }}
-  podManagementPolicy: Parallel # nodes wait for each other when a cluster forms; upgrades go one by one all the same
+  podManagementPolicy: Parallel # bootstrap needs all nodes; upgrades still proceed one pod at a time
   updateStrategy:
     type: RollingUpdate
   selector:
@@ -41,7 +41,7 @@ spec:
       {{- with $.Values.serviceAccountName }}
       serviceAccountName: {{ . | quote }}
       {{- end }}
-      # `holdfast node stop --wait` may take twice ten minutes, and a node's own end some seconds.
+      # `holdfast node stop --wait` can take two times ten minutes, and shutdown a few more seconds.
       terminationGracePeriodSeconds: {{ include "holdfast.sparesOne" $ | empty | ternary 30 1260 }}
       {{- with $.Values.image.pullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
@@ -83,7 +83,7 @@ spec:
               value: {{ include "holdfast.volumes" $ | quote }}
             - name: HOLDFAST_NODE
               value: $(POD_NAME).{{ $domain }}:9002
-            - name: HOLDFAST_ENDPOINT # for the commands
+            - name: HOLDFAST_ENDPOINT # for the CLI
               value: {{ $scheme }}://$(POD_NAME).{{ $domain }}:9000
             - name: HOLDFAST_ROOT_USER_FILE
               value: /etc/holdfast/secrets/root-user
@@ -129,7 +129,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Reads: nodes that can only read must go on doing so.
+          # Readiness checks reads, so that nodes without a write quorum keep serving them.
           readinessProbe:
             httpGet: {path: /health/ready, port: s3, scheme: {{ upper $scheme }}}
             periodSeconds: 5
@@ -138,7 +138,7 @@ spec:
           {{- if include "holdfast.sparesOne" $ }}
           lifecycle:
             preStop:
-              exec: # a node goes when the cluster can spare it, whoever ends it: an upgrade, a drain, or somebody by hand
+              exec: # delays any termination (upgrade, drain or deletion) until the cluster tolerates it
                 command: [sh, -c, 'exec holdfast node stop --wait "$HOLDFAST_NODE"']
           {{- end }}
           resources: {{- toYaml $.Values.resources | nindent 12 }}
