@@ -23,8 +23,8 @@ class Case:
     clear: bool = False  # delete the objects afterwards, because large ones would fill a tmpfs
     nodes: int = 4
     workers: tuple[int, ...] = ()  # HOLDFAST_WORKERS of each cluster to compare
-    beside: bool = False  # run on a disk, interleaved with rclone if it is installed
-    aim_beside: float | None = None  # target as a multiple of rclone's result
+    baseline: bool = False  # run on a disk, interleaved with rclone if it is installed
+    baseline_aim: float | None = None  # target as a multiple of rclone's result
 
 
 PER_MIB = "server_cpu_ms_per_mib"
@@ -68,7 +68,7 @@ def _large() -> list[Case]:
     found = []
     for size, conns, count in (("64M", 1, 8), ("64M", 8, 16), ("1M", 8, 200)):
         common, is_large = f"--size {size} --conns {conns}", size == "64M"
-        for op, load, aim, aim_beside in (
+        for op, load, aim, baseline_aim in (
             ("put", f"--op put {common} --count {count}", 14, 0.8),
             # With several keys, a node holds data shards of some and must decode others. Reads hit the page cache.
             (
@@ -85,9 +85,9 @@ def _large() -> list[Case]:
                     load=_load(load),
                     metric=PER_MIB,
                     clear=True,
-                    beside=True,
+                    baseline=True,
                     aim=None if is_large else aim,
-                    aim_beside=aim_beside if is_large else None,
+                    baseline_aim=baseline_aim if is_large else None,
                 )
             )
     return found

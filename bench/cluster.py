@@ -17,7 +17,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from bench import machine
+from bench import procfs
 
 ROOT = Path(__file__).resolve().parents[1]
 START_TIMEOUT_S = 120.0
@@ -132,7 +132,7 @@ class DevCluster:
     def stop(self) -> None:
         if self.process is None:
             return
-        pids = machine.with_descendants([self.process.pid])
+        pids = procfs.with_descendants([self.process.pid])
         self.process.send_signal(signal.SIGINT)
         try:
             self.process.wait(20)
@@ -146,8 +146,8 @@ class DevCluster:
     def node_pids(self) -> list[list[int]]:
         """Returns the processes of each node, including its drive processes, in start order."""
         assert self.process is not None
-        roots = machine.children(self.process.pid)
-        return [machine.with_descendants([pid]) for pid in roots]
+        roots = procfs.children(self.process.pid)
+        return [procfs.with_descendants([pid]) for pid in roots]
 
     def pids(self) -> list[int]:
         return [pid for node in self.node_pids() for pid in node]

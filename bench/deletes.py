@@ -8,9 +8,9 @@ import http.client
 import time
 from typing import Any
 
-from bench import machine
+from bench import procfs
 from bench.cluster import ClusterFailed, DevCluster
-from bench.signer import Query, Signer
+from chaos.signer import Query, Signer
 
 KEYS = 1000
 _SETTLED_S = 1.0  # background work after the response counts too
@@ -29,18 +29,18 @@ def send(cluster: DevCluster, method: str, path: str, query: Query, body: bytes)
     connection = http.client.HTTPConnection(host, timeout=120)
     try:
         connection.request(method, target, body, headers)
-        answer = connection.getresponse()
-        return answer.status, answer.read().decode()
+        response = connection.getresponse()
+        return response.status, response.read().decode()
     finally:
         connection.close()
 
 
 def create(cluster: DevCluster, bucket: str, *, versioned: bool) -> None:
-    status, answer = send(cluster, "PUT", f"/{bucket}", (), b"")
+    status, response = send(cluster, "PUT", f"/{bucket}", (), b"")
     if versioned:
-        status, answer = send(cluster, "PUT", f"/{bucket}", [("versioning", "")], _VERSIONED)
+        status, response = send(cluster, "PUT", f"/{bucket}", [("versioning", "")], _VERSIONED)
     if status != 200:
-        raise ClusterFailed(f"{bucket}: {answer}")
+        raise ClusterFailed(f"{bucket}: {response}")
 
 
 def measure(cluster: DevCluster, bucket: str) -> dict[str, Any]:
@@ -49,16 +49,16 @@ def measure(cluster: DevCluster, bucket: str) -> dict[str, Any]:
     document = f"<Delete><Quiet>true</Quiet>{keys}</Delete>".encode()
     time.sleep(_SETTLED_S)
     pids = cluster.pids()
-    before, began = machine.cpu_ticks(pids), time.perf_counter()
-    status, answer = send(cluster, "POST", f"/{bucket}", [("delete", "")], document)
+    before, began = procfs.cpu_ticks(pids), time.perf_counter()
+    status, response = send(cluster, "POST", f"/{bucket}", [("delete", "")], document)
     took_s = time.perf_counter() - began
     time.sleep(_SETTLED_S)
-    user, system = machine.cpu_between(before, machine.cpu_ticks(pids))
-    errors = answer.count("<Error>") + (status != 200)
+    user, system = procfs.cpu_between(before, procfs.cpu_ticks(pids))
+    errors = response.count("<Error>") + (status != 200)
     return {
         "server_cpu_ms_per_op": round((user + system) * 1e3 / KEYS, 3),
         "max_ms": round(took_s * 1e3, 1),
         "ops_s": round(KEYS / took_s, 1),
         "errors": errors,
-        "error_sample": answer[:300] if errors else "",
+        "error_sample": response[:300] if errors else "",
     }

@@ -22,7 +22,7 @@ from bench.cluster import ClusterFailed, DevCluster, scratch_dir
 from bench.engine import MIB
 from bench.overload import node_mib
 from bench.run import RESULTS, machine_name
-from bench.signer import Signer
+from chaos.signer import Signer
 
 SIZE = 64 * MIB
 STEP, PAUSE_S = 16 * 1024, 0.25
@@ -44,7 +44,7 @@ class Downloads:
     def __init__(self, cluster: DevCluster) -> None:
         self._signer = Signer(cluster.access_key, cluster.secret_key, "us-east-1")
         self._hosts = [urlsplit(endpoint).netloc for endpoint in cluster.endpoints]
-        self.told: Counter[str] = Counter()
+        self.responses: Counter[str] = Counter()
         self.taken: Counter[int] = Counter()
 
     def _target(self, method: str, host: str, path: str) -> str:
@@ -71,11 +71,11 @@ class Downloads:
         try:
             writer.write(f"GET {target} HTTP/1.1\r\nHost: {host}\r\n\r\n".encode())
             head = await reader.readuntil(b"\r\n\r\n")
-            self.told[head[9:12].decode()] += 1
+            self.responses[head[9:12].decode()] += 1
             while data := await reader.read(STEP):
                 self.taken[number] += len(data)
                 await asyncio.sleep(PAUSE_S)
-            self.told["truncated"] += self.taken[number] < SIZE
+            self.responses["truncated"] += self.taken[number] < SIZE
         finally:
             writer.transport.abort()
 
@@ -86,8 +86,8 @@ class Downloads:
         process = await asyncio.create_subprocess_exec(
             sys.executable, "-c", QUICK, host, *targets, stdout=asyncio.subprocess.PIPE
         )
-        said, _ = await process.communicate()
-        rows = [line.split() for line in said.decode().splitlines()]
+        output, _ = await process.communicate()
+        rows = [line.split() for line in output.decode().splitlines()]
         return [round(int(size) / MIB / float(took), 1) for _status, size, took in rows]
 
 
@@ -97,17 +97,17 @@ async def measure(cluster: DevCluster, args: argparse.Namespace) -> dict[str, An
     before, rest = await downloads.quick(args.quick), node_mib(cluster)
     tasks = [asyncio.ensure_future(downloads.slow(number)) for number in range(args.slow)]
     await asyncio.sleep(args.seconds / 2)
-    beside = await downloads.quick(args.quick)
+    during = await downloads.quick(args.quick)
     highest = node_mib(cluster)
     await asyncio.sleep(args.seconds / 2)
     for task in tasks:
         task.cancel()
     await asyncio.wait(tasks)
     return {
-        "slow client responses": dict(downloads.told),
+        "slow client responses": dict(downloads.responses),
         "slow clients read, MiB": round(sum(downloads.taken.values()) / MIB, 1),
         "fast MiB/s before": before,
-        "fast MiB/s during": beside,
+        "fast MiB/s during": during,
         "node MiB before": rest,
         "node MiB during": highest,
     }

@@ -130,7 +130,7 @@ class Engine:
         self.addresses, self.bodies = addresses, bodies
         self.source, self.listed = source, listed
         self.verify, self.ranged, self.timeout_s = verify, ranged, timeout_s
-        self.tally = Counters()
+        self.counters = Counters()
         self._epoll = select.epoll()
         self._by_fd: dict[int, Conn] = {}
         self._idle: list[Conn] = []
@@ -138,7 +138,7 @@ class Engine:
 
     def run(self, conns: int) -> tuple[float, float]:
         """Runs the load and returns its duration and its start time (perf_counter)."""
-        begun = self.tally.last = time.perf_counter()
+        begun = self.counters.last = time.perf_counter()
         for number in range(conns):
             conn = Conn(number, self.addresses[number % len(self.addresses)])
             self._idle.append(conn)
@@ -333,7 +333,7 @@ class Engine:
     # -- completion
 
     def _fail(self, conn: Conn, why: str) -> None:
-        self.tally.failure(why, conn.begun)
+        self.counters.failure(why, conn.begun)
         self._drop(conn)
         conn.request = None
         self._idle.append(conn)
@@ -345,13 +345,13 @@ class Engine:
         unsent = conn.body_sent < conn.body_size
         if not 200 <= conn.status < 300:
             sample = conn.buffer[:300].decode("latin-1")
-            self.tally.failure(f"http {conn.status}", conn.begun, sample)
+            self.counters.failure(f"http {conn.status}", conn.begun, sample)
         elif not whole:
-            self.tally.failure("wrong length", conn.begun)
+            self.counters.failure("wrong length", conn.begun)
         elif conn.differs:
-            self.tally.failure("bytes differ", conn.begun)
+            self.counters.failure("bytes differ", conn.begun)
         else:
-            self.tally.success(request.op, conn.begun, conn.body_size, conn.got)
+            self.counters.success(request.op, conn.begun, conn.body_size, conn.got)
             if request.op == "list":
                 self.listed(conn, conn.buffer)
         if conn.closes or unsent:

@@ -27,7 +27,7 @@ from urllib.parse import urlsplit
 from rich.console import Console
 from rich.table import Table
 
-from bench import machine
+from bench import procfs
 from bench.cluster import ClusterFailed, DevCluster, scratch_dir
 from bench.engine import MIB
 from bench.run import RESULTS, CaseFailed, endpoints, load, machine_name
@@ -120,7 +120,7 @@ def console(cluster: DevCluster, seconds: float) -> Round:
     connection = http.client.HTTPConnection(where.hostname or "", where.port, timeout=10)
     took: list[float] = []
     pids = cluster.pids()
-    before, until = machine.cpu_ticks(pids), time.monotonic() + seconds
+    before, until = procfs.cpu_ticks(pids), time.monotonic() + seconds
     while time.monotonic() < until:
         headers = {"host": where.netloc}
         headers |= sign_headers(
@@ -135,7 +135,7 @@ def console(cluster: DevCluster, seconds: float) -> Round:
         if response.status != 200:
             raise CaseFailed(f"console: {response.status} {body[:200]!r}")
     connection.close()
-    cpu_s = sum(machine.cpu_between(before, machine.cpu_ticks(pids)))
+    cpu_s = sum(procfs.cpu_between(before, procfs.cpu_ticks(pids)))
     return Round(request_ms=statistics.mean(took) * 1e3, cpu_ms=cpu_s * 1e3 / len(took))
 
 
@@ -168,7 +168,7 @@ def stop(cluster: DevCluster) -> None:
 
 
 def node_mib(cluster: DevCluster) -> float:
-    return statistics.mean(machine.pss_bytes(pids) / MIB for pids in cluster.node_pids())
+    return statistics.mean(procfs.pss_bytes(pids) / MIB for pids in cluster.node_pids())
 
 
 def measure_pair(on: DevCluster, off: DevCluster, number: int, seconds: float) -> Pair:

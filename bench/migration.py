@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
-from bench import machine
+from bench import procfs
 from tests.interop.migration_api import MigrationApi
 from tests.servers.holdfast import Holdfast
 from tests.servers.minio import Minio, mc
@@ -27,7 +27,7 @@ _POLL_S, _TIMEOUT_S = 1.0, 3600.0
 
 
 def _cpu_s(pid: int) -> float:
-    ticks = machine.cpu_ticks(machine.with_descendants([pid]))
+    ticks = procfs.cpu_ticks(procfs.with_descendants([pid]))
     return sum(map(sum, ticks.values())) / os.sysconf("SC_CLK_TCK")
 
 

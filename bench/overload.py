@@ -26,11 +26,11 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import urlsplit
 
-from bench import machine
+from bench import procfs
 from bench.cluster import ClusterFailed, DevCluster, scratch_dir
 from bench.engine import MIB
 from bench.run import RESULTS, CaseFailed, endpoints, load, machine_name
-from bench.signer import Signer
+from chaos.signer import Signer
 
 GIB = 1 << 30
 CHUNK = bytes(256 * 1024)
@@ -70,8 +70,8 @@ def probe_rejections(endpoints: list[str], keys: tuple[str, str], seconds: float
             began = time.perf_counter()
             with socket.create_connection((where.hostname, where.port), timeout=30) as connection:
                 connection.sendall(head)
-                answer = connection.recv(4096)
-            if answer[9:12] == b"503":
+                response = connection.recv(4096)
+            if response[9:12] == b"503":
                 took_s.append(time.perf_counter() - began)
             time.sleep(0.1)
     return took_s
@@ -80,11 +80,11 @@ def probe_rejections(endpoints: list[str], keys: tuple[str, str], seconds: float
 class UploadClients:
     """The upload clients, which share one event loop. They wait for 100 Continue, as the AWS SDKs do."""
 
-    def __init__(self, cluster: DevCluster, told: Responses) -> None:
+    def __init__(self, cluster: DevCluster, responses: Responses) -> None:
         self._signer = Signer(cluster.access_key, cluster.secret_key, "us-east-1")
-        self._told = told
+        self._responses = responses
 
-    async def upload(self, endpoint: str, number: int, piece: bytes, pause_s: float) -> None:
+    async def upload(self, endpoint: str, number: int, chunk: bytes, pause_s: float) -> None:
         """Repeats a 1 GiB upload until it is cancelled."""
         where = urlsplit(endpoint)
         head = upload_head(self._signer, where.netloc, number)
@@ -93,49 +93,49 @@ class UploadClients:
             try:
                 began = time.perf_counter()
                 writer.write(head)
-                answer = await reader.readuntil(b"\r\n\r\n")
+                response = await reader.readuntil(b"\r\n\r\n")
                 took = time.perf_counter() - began
-                if answer[9:12] == b"100":
-                    await self._send(writer, number, piece, pause_s)
-                    answer = await reader.readuntil(b"\r\n\r\n")
-                self._note(answer + await reader.read(), took)
+                if response[9:12] == b"100":
+                    await self._send(writer, number, chunk, pause_s)
+                    response = await reader.readuntil(b"\r\n\r\n")
+                self._note(response + await reader.read(), took)
             except (OSError, EOFError) as error:
-                self._told.other[type(error).__name__] += 1
+                self._responses.other[type(error).__name__] += 1
             finally:
                 writer.transport.abort()
             await asyncio.sleep(random.uniform(0.0, 2 * RETRY_S))  # jitter, as in the SDKs
 
     async def _send(
-        self, writer: asyncio.StreamWriter, number: int, piece: bytes, pause_s: float
+        self, writer: asyncio.StreamWriter, number: int, chunk: bytes, pause_s: float
     ) -> None:
-        for _ in range(GIB // len(piece)):
-            writer.write(piece)
+        for _ in range(GIB // len(chunk)):
+            writer.write(chunk)
             await writer.drain()
-            self._told.sent_bytes[number] += len(piece)
+            self._responses.sent_bytes[number] += len(chunk)
             if pause_s:
                 await asyncio.sleep(pause_s)
 
-    def _note(self, answer: bytes, took: float) -> None:
-        code = re.search(rb"<Code>(\w+)<", answer)
-        name = code[1].decode() if code else answer[9:12].decode()
+    def _note(self, response: bytes, took: float) -> None:
+        code = re.search(rb"<Code>(\w+)<", response)
+        name = code[1].decode() if code else response[9:12].decode()
         if name == "SlowDown":
-            self._told.refusals_s.append(took)
+            self._responses.refusals_s.append(took)
         else:
-            self._told.other[name] += 1
+            self._responses.other[name] += 1
 
 
 def node_mib(cluster: DevCluster) -> list[dict[str, int]]:
     """Returns the memory of each node with its drive processes, in total and by kind."""
     kinds = {"all": "", "heaps": "Anon", "buffers": "Shmem", "files": "File"}
     return [
-        {name: machine.pss_bytes(pids, kind) // MIB for name, kind in kinds.items()}
+        {name: procfs.pss_bytes(pids, kind) // MIB for name, kind in kinds.items()}
         for pids in cluster.node_pids()
     ]
 
 
 async def overload(cluster: DevCluster, args: argparse.Namespace) -> dict[str, Any]:
-    told = Responses()
-    clients = UploadClients(cluster, told)
+    responses = Responses()
+    clients = UploadClients(cluster, responses)
     chosen = cluster.endpoints if args.node is None else [cluster.endpoints[args.node - 1]]
     each = [chosen[number % len(chosen)] for number in range(args.slow + args.uploads)]
     rest = highest = node_mib(cluster)
@@ -162,14 +162,14 @@ async def overload(cluster: DevCluster, args: argparse.Namespace) -> dict[str, A
         task.cancel()
     await asyncio.wait(tasks)
     await asyncio.sleep(SETTLE_S)
-    moved = [size / MIB for size in told.sent_bytes.values() if size >= 8 * MIB]
+    moved = [size / MIB for size in responses.sent_bytes.values() if size >= 8 * MIB]
     return {
         "uploads with progress": len(moved),
         "MiB/s": round(sum(moved) / args.seconds, 1),
-        "rejections, uploaders": latency_summary(told.refusals_s),
+        "rejections, uploaders": latency_summary(responses.refusals_s),
         "rejections, probe": latency_summary(await asyncio.wrap_future(one)),
         **logged(cluster),
-        "other responses": dict(told.other),
+        "other responses": dict(responses.other),
         "small requests": small.result(),
         "node MiB before": rest,
         "node MiB peak": highest,
@@ -179,7 +179,7 @@ async def overload(cluster: DevCluster, args: argparse.Namespace) -> dict[str, A
 
 def logged(cluster: DevCluster) -> dict[str, Any]:
     """Returns the rejection latencies and the unexpected errors in the nodes' logs."""
-    refusals_s, unforeseen = [], []
+    refusals_s, unexpected = [], []
     for path in cluster.folder.glob("data/node*/log"):
         for text in path.read_text(errors="replace").splitlines():
             with suppress(ValueError, TypeError, KeyError):
@@ -187,8 +187,8 @@ def logged(cluster: DevCluster) -> dict[str, Any]:
                 if line["event"] == "request" and line["code"] == "SlowDown":
                     refusals_s.append(float(line["seconds"]))
                 elif line["event"] == "unexpected error":
-                    unforeseen.append(text)
-    return {"rejections, node logs": latency_summary(refusals_s), "unexpected errors": unforeseen}
+                    unexpected.append(text)
+    return {"rejections, node logs": latency_summary(refusals_s), "unexpected errors": unexpected}
 
 
 def small_requests(cluster: DevCluster, chosen: list[str], seconds: float) -> dict[str, Any]:

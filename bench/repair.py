@@ -43,8 +43,8 @@ class RepairBenchmark:
     def heal(self, *, paused: bool | None = None) -> dict[str, Any]:
         """Returns the repair status, after pausing or resuming repair if `paused` is given."""
         method, body = ("GET", None) if paused is None else ("POST", {"paused": paused})
-        answer: dict[str, Any] = self.admin.request(method, "/admin/v1/heal", body=body)
-        return answer
+        response: dict[str, Any] = self.admin.request(method, "/admin/v1/heal", body=body)
+        return response
 
     def put(self, prefix: str, count: int, nodes: slice) -> None:
         argv = [part for e in self.cluster.endpoints[nodes] for part in ("--endpoint", e)]

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from bench import machine
+from bench import procfs
 from bench.cases import CASES
 from bench.run import median_figures
 from bench.s3load import parser
@@ -84,16 +84,16 @@ def test_signed_payloads_carry_the_bodys_hash(store: FaultyS3Server) -> None:
 
 
 def test_cpu_and_memory_of_processes_are_read_from_the_kernel() -> None:
-    pids = machine.with_descendants([os.getpid()])
-    before, begun = machine.cpu_ticks(pids), time.process_time()
+    pids = procfs.with_descendants([os.getpid()])
+    before, begun = procfs.cpu_ticks(pids), time.process_time()
     while time.process_time() - begun < 0.3:
         pass
-    user, system = machine.cpu_between(before, machine.cpu_ticks(pids))
+    user, system = procfs.cpu_between(before, procfs.cpu_ticks(pids))
     assert 0.2 < user + system < 5
-    assert machine.pss_bytes([os.getpid()]) > 5 << 20
+    assert procfs.pss_bytes([os.getpid()]) > 5 << 20
     with subprocess.Popen(["sleep", "20"]) as child:
-        assert child.pid in machine.with_descendants([os.getpid()])
-        assert child.pid in machine.children(os.getpid())
+        assert child.pid in procfs.with_descendants([os.getpid()])
+        assert child.pid in procfs.children(os.getpid())
         child.kill()
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from bench.filling import fill
+from bench.prefill import fill
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
