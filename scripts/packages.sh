@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Makes dist/holdfast_VERSION_ARCHITECTURE.deb and, where rpmbuild is, the .rpm, for the system's Python: build them on
-# the distribution that they are for. Each brings the tested versions of all dependencies, the systemd unit and an SBOM.
+# Builds dist/holdfast_VERSION_ARCHITECTURE.deb and, if rpmbuild is installed, the .rpm. They use the system's Python, so
+# build them on the target distribution. Each contains the pinned dependencies, the systemd unit and an SBOM.
 #
-#   scripts/packages.sh [FOLDER]      # in place of dist
+#   scripts/packages.sh [FOLDER]      # default: dist
 set -euo pipefail
 cd "$(dirname "$0")/.."
 out="$(realpath -m "${1:-dist}")"
@@ -19,14 +19,14 @@ mkdir -p "$root/opt" "$out"
 "$system_python" -m venv --without-pip "$home"
 .venv/bin/pip --disable-pip-version-check --python "$home/bin/python" install --quiet --no-compile \
   --constraint constraints.txt .
-# What was written for this folder is for /opt/holdfast.
+# Rewrite the paths from the staging directory to /opt/holdfast.
 find "$home/bin" -type f -delete
 printf '#!/opt/holdfast/bin/python\nfrom node.cli import main\n\nmain()\n' >"$home/bin/holdfast"
 chmod 755 "$home/bin/holdfast"
 sed -i "s|$root||g" "$home/pyvenv.cfg"
 "$system_python" -m compileall -q -j 0 -s "$root" --invalidation-mode unchecked-hash "$home/lib"
 
-echo "packages: listing what is inside"
+echo "packages: generating the SBOM"
 sbom=var/tools/sbom
 if ! [ -x "$sbom/bin/cyclonedx-py" ]; then
   "$system_python" -m venv --clear "$sbom"

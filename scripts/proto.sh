@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Generates Python messages from proto/ into node/rpc/wire/. The result is committed; run it after a change.
+# Generates Python messages from proto/ into node/rpc/wire/. The result is committed; run this after changing a .proto file.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
