@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the tests that `make test` leaves out.
 #
-# The cluster tests count every failed request, so they run first and without competition. Tests in virtual time do not
+# The `exclusive` tests assert response times, so they run first and without competition. Tests in virtual time do not
 # depend on the speed of the machine, so they use the idle CPU time at the lowest priority from start to end.
 set -uo pipefail
 cd "$(dirname "$0")/.."
@@ -20,8 +20,13 @@ setsid bash -c '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec nice -n 19 
   tests/sim tests/crash tests/property >"$log" 2>&1 &
 background=$!
 
-echo "== clusters"
-"${run[@]}" tests/cluster || failed=$?
+echo "== clusters under faults, one test at a time"
+"${run[@]}" -m "exclusive and not full" tests/cluster || failed=$?
+
+# These mostly wait for leases and repair, so more workers than cores pay off.
+echo "== other clusters"
+"${run[@]}" -m "not exclusive and not full" -n 4 --dist loadfile --no-loadscope-reorder \
+  tests/cluster || failed=$?
 
 echo "== real servers, clients, browser and drive processes"
 "${run[@]}" -n 3 --dist loadfile -o timeout=600 \
