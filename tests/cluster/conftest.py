@@ -1,4 +1,4 @@
-"""The cluster that power-off tests share, and their figures after the run; the stand-in store of client tests."""
+"""Fixtures of the cluster tests, their order, and the summary of the power-off measurements."""
 
 from __future__ import annotations
 
@@ -15,6 +15,9 @@ from chaos.observer import wait_for
 
 from .faulty_s3 import FaultyS3Server
 from .report import REPORT
+
+# These files start first, so that parallel workers finish at about the same time.
+LONGEST = ("test_upgrade", "test_bad_drives", "test_damaged_drives", "test_identity_restarts")
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
@@ -35,32 +38,39 @@ def store() -> Iterator[FaultyS3Server]:
         server.shutdown()
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Who shares the cluster comes last: it starts once, and nothing else runs while it does."""
-    items.sort(key=lambda item: "shared" in getattr(item, "fixturenames", ()))
+    """Marks the tests of the shared cluster `exclusive`, and runs them last so that it disturbs no other test."""
+
+    def shares(item: pytest.Item) -> bool:
+        return "shared_cluster" in getattr(item, "fixturenames", ())
+
+    for item in filter(shares, items):
+        item.add_marker("exclusive")
+    items.sort(key=lambda item: (shares(item), item.path.stem not in LONGEST))
 
 
 @pytest.fixture(scope="session")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     world, REPORT.world = choose_environment()
     with started(world, tmp_path_factory.mktemp("poweroff")) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="module")
-def built(shared: Cluster) -> Cluster:
-    """What `wait_until_healthy` makes whole; a module may have a cluster of its own."""
-    return shared
+def module_cluster(shared_cluster: Cluster) -> Cluster:
+    """A module overrides this fixture to use a cluster of its own."""
+    return shared_cluster
 
 
 @contextlib.contextmanager
 def started(world: ClusterEnvironment, tmp: Path) -> Iterator[Cluster]:
-    """A cluster that takes writes, with the ledger's bucket; its logs are kept when it ends."""
+    """Starts a cluster with the ledger's bucket, and saves its logs at the end."""
     cluster = Cluster(world, tmp)
     try:
         world.up()
-        took_s = wait_for("all nodes take writes", cluster.ready, START_S)
-        REPORT.figure("start", "four nodes take writes after", took_s)
+        took_s = wait_for("all nodes accept writes", cluster.ready, START_S)
+        REPORT.figure("start", "four nodes accept writes after", took_s)
         with root_s3(world, 1) as s3:
             s3.expect("PUT", f"/{BUCKET}")
         yield cluster
@@ -70,7 +80,7 @@ def started(world: ClusterEnvironment, tmp: Path) -> Iterator[Cluster]:
 
 
 @pytest.fixture
-def whole(built: Cluster) -> Cluster:
-    """Every node powered and taking writes, every breaker closed, every shard in its place."""
-    built.wait_until_healthy()
-    return built
+def cluster(module_cluster: Cluster) -> Cluster:
+    """The cluster with every node online, every breaker closed and every object repaired."""
+    module_cluster.wait_until_healthy()
+    return module_cluster

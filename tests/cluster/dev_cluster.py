@@ -1,51 +1,67 @@
-"""A local cluster of real processes on loopback, node by node: what `holdfast dev` starts, with a switch for each."""
+"""The cluster that `holdfast dev` plans, on loopback, with nodes that tests start and stop individually."""
 
 from __future__ import annotations
 
 import contextlib
+import io
 import os
-import shutil
 import signal
 import socket
-import ssl
 import subprocess
-import tempfile
-import time
-import urllib.error
-import urllib.request
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple, Self
+from unittest import mock
 
-import boto3
-from botocore.config import Config
+from node.cli import main
+from node.cli.dev import NODE_COMMAND, Credentials, plan_members, taken_ports
+from tests.servers.process import ROOT, Servers, aws_client, request, until
 
-from node.cli.dev import NODE_COMMAND, Credentials, plan_members
-
-ROOT = Path(__file__).resolve().parents[2]
 CREDENTIALS = Credentials(
     user="dev-root", password="development-secret", cluster_secret="a-secret-of-this-test-cluster"
 )
-START_S = 90.0
+_reservations = contextlib.ExitStack()
 
 
 def free_base_port(nodes: int) -> int:
-    """A base port whose ports are all free now; far below the ephemeral ones, and from those of other test runs."""
-    for base in range(21_000 + os.getpid() * 7 % 250 * 40, 32_000, 10 * nodes):
-        with contextlib.ExitStack() as stack:
-            try:
-                for offset in range(0, 10 * nodes, 10):
-                    for port in range(base + offset, base + offset + 3):
-                        probe = stack.enter_context(socket.socket())
-                        probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-            return base
+    """Returns a base port for `nodes` nodes, reserved against other test processes until this one exits."""
+    for base in range(21_000, 32_000, 10):
+        with contextlib.ExitStack() as held, contextlib.suppress(OSError):
+            # A node's own ports are unbound while it is down, so the reservation is the unused last one of its ten.
+            for node in range(nodes):
+                held.enter_context(socket.socket()).bind(("127.0.0.1", base + 10 * node + 9))
+            if not taken_ports(base, nodes):
+                _reservations.push(held.pop_all())
+                return base
     raise AssertionError("no free ports")
 
 
+class CommandResult(NamedTuple):
+    returncode: int
+    stdout: str
+    stderr: str
+
+
+def run_cli(settings: Mapping[str, str], *words: str) -> CommandResult:
+    """Runs `holdfast WORDS` in this process, because starting Python takes longer than most commands."""
+    environ = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
+    out, err, code = io.StringIO(), io.StringIO(), 0
+    with (
+        mock.patch.dict(os.environ, {**environ, **settings}, clear=True),
+        mock.patch.object(sys, "argv", ["holdfast", *words]),
+        contextlib.redirect_stdout(out),
+        contextlib.redirect_stderr(err),
+    ):
+        try:
+            main()
+        except SystemExit as end:
+            code = int(end.code or 0)
+    return CommandResult(code, out.getvalue(), err.getvalue())
+
+
 class DevCluster:
-    """Nodes are numbered from 1. `nodes` are those of one pool; `up` starts the first pool only."""
+    """Has `pools` pools of `nodes` nodes, numbered from 1. `with` runs the first pool."""
 
     def __init__(
         self,
@@ -54,41 +70,43 @@ class DevCluster:
         drives: int = 4,
         pools: int = 1,
         credentials: Credentials = CREDENTIALS,
+        program: Path = ROOT,
         **settings: str,
     ) -> None:
-        self.dir = Path(tempfile.mkdtemp(prefix="holdfast-dev-"))
-        environ = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
+        self.servers = Servers()
+        self.dir, self.credentials, self.settings = self.servers.dir, credentials, settings
         self.members = plan_members(
-            nodes=nodes * pools,
-            drives=drives,
-            directory=self.dir,
-            base_port=free_base_port(nodes * pools),
-            credentials=credentials,
-            parity=None,
-            durability="strict",
-            environ=environ,
-        )
-        self.credentials, self.settings = credentials, settings
+            nodes=nodes * pools, drives=drives, directory=self.dir, base_port=free_base_port(nodes * pools),
+            credentials=credentials, parity=None, durability="strict", environ={},
+        )  # fmt: skip
+        self.numbers, self.pool_size = range(1, nodes * pools + 1), nodes
         self.ca = settings.get("HOLDFAST_TLS_CA")
-        self.tls = ssl.create_default_context(cafile=self.ca) if self.ca else None
-        self.programs: dict[int, Path] = {}  # where that of a node lies, if it is not today's
-        self.of_today: dict[int, dict[str, str]] = {}  # by node: settings for today's program alone
-        self.pool_size = nodes
-        self.listed_pools = 1  # by nodes that start from now on
+        # Changes to these two, and to `settings`, apply to the nodes that start afterwards.
+        self.programs = dict.fromkeys(self.numbers, program)  # each node's source tree
+        self.listed_pools = 1
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         for node in self.numbers:
             for drive in range(1, drives + 1):
                 self.drive(node, drive).mkdir(parents=True)
 
-    @property
-    def numbers(self) -> range:
-        return range(1, len(self.members) + 1)
+    def __enter__(self) -> Self:
+        try:
+            self.up()
+        except BaseException:
+            self.down()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.down()
+
+    def name(self, node: int) -> str:
+        return self.members[node - 1].environment["HOLDFAST_NODE"]
 
     def drive(self, node: int, drive: int) -> Path:
         return self.members[node - 1].directory / f"disk{drive}"
 
     def pool(self, number: int) -> range:
-        """The nodes of a pool, counted from 1."""
         return range(self.pool_size * (number - 1) + 1, self.pool_size * number + 1)
 
     def volumes(self) -> str:
@@ -97,7 +115,6 @@ class DevCluster:
         pools = [entries[at : at + size] for at in range(0, len(entries), size)]
         return " + ".join(" ".join(pool) for pool in pools[: self.listed_pools])
 
-    # ---- life ------------------------------------------------------------------------------------
     def up(self) -> None:
         for node in self.pool(1):
             self.start(node)
@@ -107,113 +124,93 @@ class DevCluster:
 
     def down(self) -> None:
         for node in list(self.processes):
-            self.signal(node, signal.SIGCONT)
             self.kill(node)
-        shutil.rmtree(self.dir, ignore_errors=True)
+        self.servers.close()
 
-    def start(self, node: int) -> None:
-        member, program = self.members[node - 1], self.programs.get(node, ROOT)
-        with open(member.log, "ab") as log:
-            self.processes[node] = subprocess.Popen(
-                NODE_COMMAND,
-                env={
-                    **member.environment,
-                    "HOLDFAST_VOLUMES": self.volumes(),
-                    **self.settings,
-                    **(self.of_today.get(node, {}) if program == ROOT else {}),
-                    "PYTHONPATH": str(program),
-                },
-                cwd=program,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-            )
+    def start(self, node: int, **settings: str) -> None:
+        member = self.members[node - 1]
+        env = {
+            **member.environment,
+            "HOLDFAST_VOLUMES": self.volumes(),
+            **self.settings,
+            **settings,
+        }
+        self.processes[node] = self.servers.start(
+            member.name, NODE_COMMAND, PYTHONPATH=self.programs[node], **env
+        )
 
     def signal(self, node: int, number: signal.Signals) -> None:
-        with contextlib.suppress(ProcessLookupError):
-            self.processes[node].send_signal(number)
+        self.processes[node].send_signal(number)
 
     def kill(self, node: int) -> None:
-        """SIGKILL; the drives' processes end with their node."""
+        """Sends SIGKILL. The drive processes exit with their node."""
         self.signal(node, signal.SIGKILL)
         self.processes.pop(node).wait(30)
 
     def stop(self, node: int) -> int:
-        """SIGTERM; -> exit code."""
+        """Sends SIGTERM and returns the exit code."""
         self.signal(node, signal.SIGTERM)
         return self.processes.pop(node).wait(60)
 
     def ready(self, node: int, what: str = "ready/write") -> bool:
-        url = f"{self.s3_url(node)}/health/{what}"
         try:
-            with urllib.request.urlopen(url, timeout=5, context=self.tls) as answer:
-                return bool(answer.status == 200)
+            return request("GET", f"{self.s3_url(node)}/health/{what}", ca=self.ca).status == 200
         except OSError:
             return False
 
     def metrics(self, node: int) -> str:
-        url = f"{self.s3_url(node)}/metrics"
-        with urllib.request.urlopen(url, timeout=10, context=self.tls) as answer:
-            return str(answer.read(), "utf-8")
+        return request("GET", f"{self.s3_url(node)}/metrics", ca=self.ca).body.decode()
 
     def wait_ready(self, *nodes: int, what: str = "ready/write") -> None:
-        self.until(lambda: all(self.ready(node, what) for node in nodes), f"{nodes} to be {what}")
+        def ready(node: int) -> bool:
+            assert self.processes[node].poll() is None, f"node {node} exited"
+            return self.ready(node, what)
+
+        self.until(lambda: all(map(ready, nodes)), f"/health/{what} of nodes {nodes}")
 
     def wait_redundant(self) -> None:
-        """Until any node may be lost: one that has just started takes writes before its lock server counts."""
+        """Waits until any node may fail. A new node accepts writes some seconds before its lock server counts."""
         self.wait_ready(*self.processes, what="cluster?maintenance=true")
 
-    def until(self, condition: Callable[[], bool], what: str, bound_s: float = START_S) -> None:
-        end = time.monotonic() + bound_s
-        while not condition():
-            assert time.monotonic() < end, f"waited for {what}\n{self.logs()}"
-            time.sleep(0.1)
+    def wait_repaired(self, timeout_s: float = 180) -> None:
+        self.until(self.scan_is_healthy, "all objects to be healthy", timeout_s)
+
+    def scan_is_healthy(self) -> bool:
+        return self.run("heal", "--census").returncode == 0
+
+    def until(self, condition: Callable[[], Any], what: str, timeout_s: float = 90) -> Any:
+        try:
+            return until(what, condition, timeout_s)
+        except AssertionError as error:
+            error.add_note(self.logs())
+            raise
 
     def log(self, node: int) -> str:
-        return self.members[node - 1].log.read_text(errors="replace")
+        return self.servers.log(self.members[node - 1].name)
 
     def logs(self) -> str:
-        started = [n for n in self.numbers if self.members[n - 1].log.exists()]
+        """Returns the end of each node's log."""
         return "\n".join(
-            f"--- node {n}\n" + "\n".join(self.log(n).splitlines()[-15:]) for n in started
+            "\n".join([f"--- {file.name}", *file.read_text(errors="replace").splitlines()[-15:]])
+            for file in sorted(self.dir.glob("node*.log"))
         )
 
-    def command(self, *words: str, node: int = 1, code: int = 0, bound_s: float = 60) -> str:
-        """What `holdfast WORDS` prints when it asks this node; it has to end with this exit code."""
-        member = self.members[node - 1]
-        done = subprocess.run(
-            (*NODE_COMMAND[:-1], *words, "--endpoint", self.s3_url(node)),
-            env={**member.environment, **self.settings},
-            cwd=ROOT,
-            capture_output=True,
-            text=True,
-            timeout=bound_s,
-            check=False,
-        )
+    def run(self, *words: str, node: int = 1) -> CommandResult:
+        """Runs `holdfast WORDS` as the root user against a node."""
+        endpoint = {"HOLDFAST_ENDPOINT": self.s3_url(node)}
+        return run_cli({**self.members[node - 1].environment, **self.settings, **endpoint}, *words)
+
+    def command(self, *words: str, node: int = 1, code: int = 0) -> str:
+        """Like `run`, but checks the exit code and returns the output."""
+        done = self.run(*words, node=node)
         assert done.returncode == code, f"{words}: {done.stdout}{done.stderr}\n{self.logs()}"
         return done.stdout + (done.stderr if code else "")
 
-    # ---- clients ---------------------------------------------------------------------------------
     def s3_url(self, node: int) -> str:
         url = self.members[node - 1].s3
-        return url if self.tls is None else url.replace("http:", "https:")
+        return url.replace("http:", "https:") if self.ca else url
 
-    def client(self, node: int = 1, **options: Any) -> Any:
-        """boto3, without retries: a failed request must show."""
-        config = Config(
-            retries={"total_max_attempts": 1},
-            connect_timeout=5,
-            read_timeout=options.pop("read_timeout", 60),
-            s3={"addressing_style": "path"},
-            max_pool_connections=64,
-            **options,
-        )
-        return boto3.client(
-            "s3",
-            endpoint_url=self.s3_url(node),
-            aws_access_key_id=self.credentials.user,
-            aws_secret_access_key=self.credentials.password,
-            region_name="us-east-1",
-            verify=self.ca,
-            config=config,
-        )
+    def client(self, node: int = 1, **config: Any) -> Any:
+        """Returns an S3 client of the root user that does not retry."""
+        root = (self.credentials.user, self.credentials.password)
+        return aws_client("s3", self.s3_url(node), root, ca=self.ca, **config)

@@ -18,7 +18,7 @@ class FaultyS3Server(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.objects: dict[str, bytes] = {}
         self.parts: dict[int, bytes] = {}
-        self.mode = "honest"
+        self.mode = "correct"
         self.writes = 0
         self.mutex = threading.Lock()
         self.gate = threading.Event()  # writes block while it is clear

@@ -30,38 +30,33 @@ SETTINGS = {
 }
 
 
-def make(folder: Path, program: Path = ROOT) -> None:
-    world = DevCluster(nodes=1, drives=2, pools=2, **SETTINGS)
-    world.programs = dict.fromkeys(world.numbers, program)
-    try:
-        world.up()
+def generate(folder: Path, program: Path = ROOT) -> None:
+    with DevCluster(nodes=1, drives=2, pools=2, program=program, **SETTINGS) as world:
         _grow(world)
         world.command("encryption", "create", "papers")
         root = (world.credentials.user, world.credentials.password)
-        facts: dict[str, Any] = {"keys": {"root": root, **_identities(world, root)}}
+        manifest: dict[str, Any] = {"keys": {"root": root, **_identities(world, root)}}
         s3 = connect(world.s3_url(1), root)
-        facts |= _objects(s3) | {"locked": _locked(s3)}
+        manifest |= _objects(s3) | {"locked": _locked(s3)}
         _settings(world, s3)
-        connect(world.s3_url(2), facts["keys"]["research"]).create_bucket(Bucket="research-data")
-        facts |= {
+        connect(world.s3_url(2), manifest["keys"]["research"]).create_bucket(Bucket="research-data")
+        manifest |= {
             "cluster_secret": world.credentials.cluster_secret,
             "nodes": world.pool_size,
             "pools": 2,
             "drives": 2,
-            "seen": seen(world, facts["keys"]),
+            "seen": snapshot(world, manifest["keys"]),
         }
         world.stop(1)
         world.kill(2)
         folder.mkdir(parents=True, exist_ok=True)
-        (folder / f"{NAME}.json").write_text(json.dumps(facts, indent=1, sort_keys=True) + "\n")
+        (folder / f"{NAME}.json").write_text(json.dumps(manifest, indent=1, sort_keys=True) + "\n")
         with tarfile.open(folder / "drives.tar.gz", "w:gz") as archive:
             for drive in sorted(world.dir.glob("node*/disk*")):
                 archive.add(drive, f"{NAME}/{drive.relative_to(world.dir)}")
-    finally:
-        world.down()
 
 
-def seen(world: DevCluster, keys: dict[str, Key]) -> dict[str, Any]:
+def snapshot(world: DevCluster, keys: dict[str, Key]) -> dict[str, Any]:
     """Returns everything that the root and the second account can read from node 1."""
     url = world.s3_url(1)
     found = identity_snapshot(url, keys["root"])
@@ -78,16 +73,9 @@ def _grow(world: DevCluster) -> None:
     world.stop(1)
     world.start(1)
     world.wait_ready(1)
-    world.until(lambda: _added(world), "the second pool to be added")
+    # --weaker accepts a pool of one node. The command is refused until that node is online.
+    world.until(lambda: world.run("pool", "add", "--weaker").returncode == 0, "the second pool")
     world.wait_ready(1, 2)
-
-
-def _added(world: DevCluster) -> bool:
-    try:
-        world.command("pool", "add", "--weaker")  # a pool of one node tolerates no failure
-    except AssertionError:  # the new node is not online yet
-        return False
-    return True
 
 
 def _identities(world: DevCluster, root: Key) -> dict[str, Key]:
@@ -146,9 +134,9 @@ def _objects(s3: Any) -> dict[str, Any]:
         }
         for number, body in enumerate(bodies, 1)
     ]
-    whole = hashlib.sha256(b"".join(bodies)).hexdigest()
-    under_way = {"key": upload["Key"], "id": upload["UploadId"], "parts": parts, "sha256": whole}
-    return {"upload": under_way}
+    digest = hashlib.sha256(b"".join(bodies)).hexdigest()
+    pending = {"key": upload["Key"], "id": upload["UploadId"], "parts": parts, "sha256": digest}
+    return {"upload": pending}
 
 
 def _locked(s3: Any) -> tuple[str, str]:
@@ -223,7 +211,7 @@ CONFIGURATIONS: tuple[tuple[str, str, dict[str, Any]], ...] = (
         {
             "QueueConfigurations": [
                 {
-                    "Id": "told",
+                    "Id": "created",
                     "QueueArn": "arn:aws:sqs:us-east-1:000000000000:hook",
                     "Events": ["s3:ObjectCreated:*"],
                     "Filter": {"Key": {"FilterRules": [{"Name": "prefix", "Value": "in/"}]}},
@@ -275,4 +263,4 @@ INVENTORY = {
 
 
 if __name__ == "__main__":
-    make(Path(sys.argv[1]), *map(Path, sys.argv[2:3]))
+    generate(Path(sys.argv[1]), *map(Path, sys.argv[2:3]))

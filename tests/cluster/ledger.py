@@ -1,44 +1,63 @@
-"""The ledger as a client of a local cluster."""
+"""Runs chaos.ledger, the client that records and verifies acknowledged writes, against a DevCluster."""
 
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
-import urllib.parse
 from pathlib import Path
 from typing import Any
+
+from chaos.observer import samples
 
 from .dev_cluster import ROOT, DevCluster
 
 
 class Ledger:
-    """chaos.ledger against some nodes, in a process of its own; a request that fails at one goes to the next."""
+    """Uses the bucket "ledger" through `nodes`. Keys start with the name of the journal."""
 
     def __init__(self, world: DevCluster, journal: Path, *nodes: int) -> None:
-        self.credentials = world.credentials
-        urls = [urllib.parse.urlsplit(world.s3_url(node)).netloc for node in nodes]
-        self.common = ["--endpoints", ",".join(urls), "--journal", str(journal), "--conns", "4"]
+        self.world, self.journal, self.nodes = world, journal, nodes
 
-    def run(self, verb: str, *options: str) -> subprocess.Popen[str]:
-        keys = {
-            "AWS_ACCESS_KEY_ID": self.credentials.user,
-            "AWS_SECRET_ACCESS_KEY": self.credentials.password,
-        }
-        return subprocess.Popen(
-            [sys.executable, "-m", "chaos.ledger", verb, *self.common, *options],
-            env={**os.environ, **keys},
-            cwd=ROOT,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-        )
+    def start(self, *options: str) -> None:
+        """Writes and reads in the background until `stop`. `options` override the defaults."""
+        defaults = ("--rate", "20", "--seconds", "800", "--large", "300000")
+        self._writer = self._run("write", self.nodes, *defaults, *options)
 
-    def write(self, *options: str) -> subprocess.Popen[str]:
-        """Until it is told to stop. `options` win over those from here."""
-        usual = ("--rate", "20", "--failover", "--seconds", "800", "--large", "300000")
-        return self.run("write", *usual, *options)
+    def wait_for_writes(self, count: int) -> None:
+        """Waits until the nodes have acknowledged `count` more PUTs."""
 
-    def verify(self) -> dict[str, Any]:
-        return dict(json.loads(self.run("verify").communicate(timeout=120)[0]))
+        def written() -> float:
+            return sum(
+                value
+                for node in self.nodes
+                for labels, value in samples(self.world.metrics(node), "holdfast_requests_total")
+                if labels == {"operation": "PutObject", "status": "200"}
+            )
+
+        wanted = written() + count
+        self.world.until(lambda: written() >= wanted, f"{count} more writes")
+
+    def stop(self) -> dict[str, Any]:
+        """Returns the statistics of the run, in which no read may have returned wrong data."""
+        result = dict(json.loads(self._writer.communicate("stop\n", timeout=120)[0]))
+        assert result["wrong"] == [], result["wrong"]
+        return result
+
+    def verify(self, *nodes: int) -> None:
+        """Checks that every acknowledged write can be read through `nodes`, or through the ledger's own."""
+        process = self._run("verify", nodes or self.nodes, "--timeout", "30")
+        found = json.loads(process.communicate(timeout=240)[0])
+        assert found["wrong"] == [] and found["failed"] == 0 and found["keys"] > 10, found
+
+    def _run(self, action: str, nodes: tuple[int, ...], *options: str) -> subprocess.Popen[str]:
+        endpoints = ",".join(self.world.s3_url(node).removeprefix("http://") for node in nodes)
+        root = self.world.credentials
+        process = subprocess.Popen(
+            [sys.executable, "-m", "chaos.ledger", action, "--endpoints", endpoints, "--conns", "4",
+             "--journal", self.journal, "--prefix", f"{self.journal.name}/", *options],
+            env={"AWS_ACCESS_KEY_ID": root.user, "AWS_SECRET_ACCESS_KEY": root.password},
+            cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
+        )  # fmt: skip
+        self.world.servers.callback(process.kill)
+        return process

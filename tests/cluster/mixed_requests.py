@@ -17,8 +17,8 @@ MIB = 1 << 20
 
 def content(seed: str, size: int) -> bytes:
     """Returns compressible data in which consecutive blocks differ."""
-    piece = hashlib.shake_128(seed.encode()).digest(997)
-    return (piece * (size // len(piece) + 1))[:size]
+    chunk = hashlib.shake_128(seed.encode()).digest(997)
+    return (chunk * (size // len(chunk) + 1))[:size]
 
 
 def alternate_requests(one: Any, other: Any, bucket: str) -> None:
@@ -33,20 +33,20 @@ def alternate_requests(one: Any, other: Any, bucket: str) -> None:
     _lock(one, other, bucket)
 
 
-def _objects(writer: Any, reader: Any, bucket: str, who: str) -> None:
+def _objects(writer: Any, reader: Any, bucket: str, prefix: str) -> None:
     sizes = (0, 100, 5_000, 300_000, 3 * MIB)
     for size, algorithm in zip(sizes, ALGORITHMS, strict=True):
-        at = {"Bucket": bucket, "Key": f"{who}/{size} ö+"}
+        at = {"Bucket": bucket, "Key": f"{prefix}/{size} ö+"}
         body = content(at["Key"], size)
         writer.put_object(
-            **at, Body=body, Metadata={"by": who}, Tagging="n=1", ChecksumAlgorithm=algorithm
+            **at, Body=body, Metadata={"by": prefix}, Tagging="n=1", ChecksumAlgorithm=algorithm
         )
         read = reader.get_object(**at, ChecksumMode="ENABLED")
-        assert read["Body"].read() == body and read["Metadata"] == {"by": who}
+        assert read["Body"].read() == body and read["Metadata"] == {"by": prefix}
         assert read[f"Checksum{algorithm}"]
         reader.put_object_tagging(**at, Tagging={"TagSet": [{"Key": "n", "Value": "2"}]})
         assert writer.get_object_tagging(**at)["TagSet"] == [{"Key": "n", "Value": "2"}]
-        copy = {"Bucket": bucket, "Key": f"{who}/copy of {size}"}
+        copy = {"Bucket": bucket, "Key": f"{prefix}/copy of {size}"}
         reader.copy_object(**copy, CopySource=at)
         assert writer.get_object(**copy)["Body"].read() == body
 
@@ -75,8 +75,8 @@ def _many(writer: Any, reader: Any, bucket: str) -> None:
         writer.put_object(Bucket=bucket, Key=key, Body=key.encode())
     listed = reader.list_objects_v2(Bucket=bucket, Prefix="many/")["Contents"]
     assert [each["Key"] for each in listed] == keys
-    told = reader.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": k} for k in keys]})
-    assert len(told["Deleted"]) == len(keys) and "Errors" not in told
+    response = reader.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": k} for k in keys]})
+    assert len(response["Deleted"]) == len(keys) and "Errors" not in response
     assert "Contents" not in writer.list_objects_v2(Bucket=bucket, Prefix="many/")
     markers = writer.list_object_versions(Bucket=bucket, Prefix="many/")["DeleteMarkers"]
     assert [each["Key"] for each in markers if each["IsLatest"]] == keys
@@ -86,10 +86,10 @@ def _order(one: Any, other: Any, bucket: str) -> None:
     """Checks that two writers of one key agree on the order of its versions."""
     at = {"Bucket": bucket, "Key": "turns"}
     versions = []
-    for turn in range(10):
-        writer, reader = (one, other) if turn % 2 else (other, one)
-        versions.append(writer.put_object(**at, Body=b"%d" % turn)["VersionId"])
-        assert reader.get_object(**at)["Body"].read() == b"%d" % turn
+    for number in range(10):
+        writer, reader = (one, other) if number % 2 else (other, one)
+        versions.append(writer.put_object(**at, Body=b"%d" % number)["VersionId"])
+        assert reader.get_object(**at)["Body"].read() == b"%d" % number
     found = one.list_object_versions(Bucket=bucket, Prefix="turns")["Versions"]
     assert [each["VersionId"] for each in found] == versions[::-1]
     for node in (one, other):

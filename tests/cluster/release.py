@@ -1,9 +1,8 @@
-"""The program of the last release, as this repository's history has it, run with today's packages."""
+"""Extracts released commits from the repository's history, to run them with the installed packages."""
 
 from __future__ import annotations
 
 import io
-import os
 import subprocess
 import sys
 import tarfile
@@ -19,7 +18,7 @@ LEVELS = {RELEASED: "2", "ebd8a24": "3"}  # the feature level of each released c
 
 def unpack(folder: Path, commit: str = RELEASED) -> Path:
     """Extracts a released commit into `folder` and returns the folder, for DevCluster.programs."""
-    # A checkout of another user's is read as well: continuous integration has those.
+    # In CI the checkout may belong to another user.
     command = ("git", "-c", "safe.directory=*", "archive", "--format=tar", commit)
     try:
         packed = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
@@ -28,16 +27,17 @@ def unpack(folder: Path, commit: str = RELEASED) -> Path:
     except subprocess.CalledProcessError as error:
         if (ROOT / ".git").exists():
             raise AssertionError(f"{commit} is not in this clone: {error.stderr!r}") from None
-        pytest.skip("this is no clone of the repository, so it has no earlier release")
+        pytest.skip("this is not a git clone, so it has no released commits")
     with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
         archive.extractall(folder, filter="data")
+    # The import also caches the bytecode, which each node would otherwise compile.
     found = subprocess.run(
-        (sys.executable, "-P", "-c", "import node; print(node.__file__)"),
+        (sys.executable, "-P", "-c", "import node.cli, node.app.compose; print(node.__file__)"),
         cwd=folder,
-        env={**os.environ, "PYTHONPATH": str(folder)},
+        env={"PYTHONPATH": str(folder)},
         capture_output=True,
         text=True,
         check=True,
     ).stdout
-    assert Path(found.strip()).is_relative_to(folder), found  # not the installed one of today
+    assert Path(found.strip()).is_relative_to(folder), found  # not the installed version
     return folder

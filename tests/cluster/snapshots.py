@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
-import boto3
-from botocore.config import Config
 from botocore.exceptions import ClientError
+
+from tests.servers.process import aws_client
 
 Key = tuple[str, str]  # access key and secret key
 Snapshot = dict[str, Any]
@@ -32,45 +32,32 @@ SSE_C = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
 
 
 def connect(endpoint: str, key: Key, service: str = "s3") -> Any:
-    config = Config(
-        s3={"addressing_style": "path"},
-        retries={"total_max_attempts": 1},
-        connect_timeout=5,
-        read_timeout=30,
-    )
-    return boto3.client(
-        service,
-        endpoint_url=endpoint,
-        aws_access_key_id=key[0],
-        aws_secret_access_key=key[1],
-        region_name="us-east-1",
-        config=config,
-    )
+    return aws_client(service, endpoint, key, connect_timeout=5, read_timeout=30)
 
 
 def outcome(call: Callable[..., Any], **arguments: Any) -> Any:
     """Returns the response, with the SHA-256 digest in place of a body, or the error code."""
     try:
-        answer = call(**arguments)
+        response = call(**arguments)
     except ClientError as error:
         return error.response["Error"]["Code"]
-    answer.pop("ResponseMetadata")
-    if "Body" in answer:
-        answer["Body"] = hashlib.sha256(answer["Body"].read()).hexdigest()
-    return answer
+    response.pop("ResponseMetadata")
+    if "Body" in response:
+        response["Body"] = hashlib.sha256(response["Body"].read()).hexdigest()
+    return response
 
 
-def account_snapshot(endpoint: str, who: str, key: Key, without: str = "") -> Snapshot:
+def account_snapshot(endpoint: str, account: str, key: Key, without: str = "") -> Snapshot:
     """Returns the settings, versions, delete markers and incomplete uploads of every bucket that the key can list."""
-    s3, held = connect(endpoint, key), {}
+    s3, found = connect(endpoint, key), {}
     for bucket in (each["Name"] for each in s3.list_buckets()["Buckets"]):
         if bucket == without:
             continue
         for name, call in SETTINGS.items():
-            held[f"{who} {bucket} {name}"] = outcome(getattr(s3, call), Bucket=bucket)
+            found[f"{account} {bucket} {name}"] = outcome(getattr(s3, call), Bucket=bucket)
         for page in s3.get_paginator("list_object_versions").paginate(Bucket=bucket):
             for marker in page.get("DeleteMarkers", []):
-                held[f"{who} {bucket}/{marker['Key']} {marker['VersionId']}"] = marker
+                found[f"{account} {bucket}/{marker['Key']} {marker['VersionId']}"] = marker
             for version in page.get("Versions", []):
                 at = {"Bucket": bucket, "Key": version["Key"], "VersionId": version["VersionId"]}
                 read = outcome(s3.get_object, **at)
@@ -80,21 +67,21 @@ def account_snapshot(endpoint: str, who: str, key: Key, without: str = "") -> Sn
                 # 76d3550 does not return the version id with the tags.
                 if isinstance(about[0], dict):
                     about[0].pop("VersionId", None)
-                held[f"{who} {bucket}/{at['Key']} {at['VersionId']}"] = [version, read, *about]
+                found[f"{account} {bucket}/{at['Key']} {at['VersionId']}"] = [version, read, *about]
         for upload in s3.list_multipart_uploads(Bucket=bucket).get("Uploads", []):
             at = {"Bucket": bucket, "Key": upload["Key"], "UploadId": upload["UploadId"]}
             parts = s3.list_parts(**at).get("Parts")
-            held[f"{who} {bucket} upload {upload['Key']}"] = [upload["UploadId"], parts]
-    return plain(held)
+            found[f"{account} {bucket} upload {upload['Key']}"] = [upload["UploadId"], parts]
+    return plain(found)
 
 
 def identity_snapshot(endpoint: str, key: Key) -> Snapshot:
     """Returns the users with their policies, groups and keys, the customer managed policies and the roles."""
-    iam, held = connect(endpoint, key, "iam"), {}
+    iam, found = connect(endpoint, key, "iam"), {}
     for user in iam.list_users()["Users"]:
         user.pop("PasswordLastUsed", None)  # changes with every request
         name = {"UserName": user["UserName"]}
-        held[f"user {user['UserName']}"] = [
+        found[f"user {user['UserName']}"] = [
             user,
             outcome(iam.list_attached_user_policies, **name),
             outcome(iam.list_groups_for_user, **name),
@@ -106,18 +93,18 @@ def identity_snapshot(endpoint: str, key: Key) -> Snapshot:
         ]
     for policy in iam.list_policies(Scope="Local")["Policies"]:
         version = {"PolicyArn": policy["Arn"], "VersionId": policy["DefaultVersionId"]}
-        held[f"policy {policy['PolicyName']}"] = outcome(iam.get_policy_version, **version)
-    held["roles"] = [role["RoleName"] for role in iam.list_roles()["Roles"]]
-    return plain(held)
+        found[f"policy {policy['PolicyName']}"] = outcome(iam.get_policy_version, **version)
+    found["roles"] = [role["RoleName"] for role in iam.list_roles()["Roles"]]
+    return plain(found)
 
 
-def plain(held: Snapshot) -> Snapshot:
+def plain(found: Snapshot) -> Snapshot:
     """Converts a snapshot to plain JSON values."""
 
     def text(value: object) -> str:
         return value.astimezone(UTC).isoformat() if isinstance(value, datetime) else str(value)
 
-    return dict(json.loads(json.dumps(held, default=text)))
+    return dict(json.loads(json.dumps(found, default=text)))
 
 
 def differences(then: Snapshot, now: Snapshot) -> list[str]:

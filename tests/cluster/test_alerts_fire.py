@@ -7,11 +7,9 @@ the unchanged rules.
 from __future__ import annotations
 
 import json
-import os
 import re
 import shutil
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,18 +19,19 @@ import pytest
 import yaml
 
 from chaos.cluster import Cluster, finish
+from chaos.environments import NODES, free_port, root_s3
+from chaos.http_client import Connection, TransportError
 from chaos.observer import wait_for
-from chaos.wire import Connection, WireError
-from chaos.world import NODES, ROOT, free_port, root_s3
 from tests.servers.prometheus import shortened_rules
 from tests.unit import documents
 
+from .dev_cluster import run_cli
 from .report import REPORT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]
 
-ONE_AWAY = {"NodeUnreachableExtended", "LockHealthDegraded"}
-TWO_AWAY = {
+ONE_OFFLINE = {"NodeUnreachableExtended", "LockHealthDegraded"}
+TWO_OFFLINE = {
     "MultipleNodesUnreachable",
     "WriteQuorumLost",
     "StripeMarginSpent",
@@ -43,13 +42,13 @@ TWO_AWAY = {
 class Prometheus:
     """A Prometheus server on the clients' network."""
 
-    def __init__(self, cluster: Cluster, folder: Path, fold: int) -> None:
+    def __init__(self, cluster: Cluster, folder: Path, speedup: int) -> None:
         self.cluster = cluster
         targets = ["{}:{}".format(*cluster.world.s3(node)) for node in NODES]
-        (folder / "alerts.yml").write_text(yaml.safe_dump(shortened_rules(fold)))
-        pace = "1s" if fold > 1 else "5s"
+        (folder / "alerts.yml").write_text(yaml.safe_dump(shortened_rules(speedup)))
+        interval = "1s" if speedup > 1 else "5s"
         config = {
-            "global": {"scrape_interval": pace, "evaluation_interval": pace},
+            "global": {"scrape_interval": interval, "evaluation_interval": interval},
             "rule_files": ["alerts.yml"],
             "scrape_configs": [{"job_name": "holdfast", "static_configs": [{"targets": targets}]}],
         }
@@ -62,33 +61,35 @@ class Prometheus:
                 ["prometheus", *options], stdout=log, stderr=subprocess.STDOUT
             )
 
-    def ask(self, what: str) -> Any:
+    def query(self, path: str) -> Any:
         network = self.cluster.world.network
         connection = Connection("127.0.0.1", self.port, timeout_s=5, network=network)
         try:
-            answer = connection.request("GET", f"/api/v1/{what}")
-            return json.loads(answer.body)["data"] if answer.status == 200 else {}  # 503: starting
-        except WireError:
+            response = connection.request("GET", f"/api/v1/{path}")
+            return (
+                json.loads(response.body)["data"] if response.status == 200 else {}
+            )  # 503: starting
+        except TransportError:
             return {}
         finally:
             connection.close()
 
     def scrapes_all(self) -> bool:
-        up = [target["health"] for target in self.ask("targets").get("activeTargets", [])]
+        up = [target["health"] for target in self.query("targets").get("activeTargets", [])]
         return up == ["up"] * len(NODES)
 
     def firing(self) -> set[str]:
-        rows = self.ask("alerts").get("alerts", [])
+        rows = self.query("alerts").get("alerts", [])
         return {row["labels"]["alertname"] for row in rows if row["state"] == "firing"}
 
 
 @pytest.fixture(params=[60, pytest.param(1, marks=pytest.mark.full)], ids=["short", "real"])
 def prometheus(
-    request: pytest.FixtureRequest, whole: Cluster, tmp_path: Path
+    request: pytest.FixtureRequest, cluster: Cluster, tmp_path: Path
 ) -> Iterator[Prometheus]:
     if shutil.which("prometheus") is None:
         pytest.skip("no prometheus: scripts/test-setup.sh unpacks Debian's")
-    made = Prometheus(whole, tmp_path, request.param)
+    made = Prometheus(cluster, tmp_path, request.param)
     try:
         wait_for("Prometheus sees every node", made.scrapes_all, 60)
         yield made
@@ -97,13 +98,13 @@ def prometheus(
         made.process.wait(30)
 
 
-def test_nodes_without_power_raise_their_alerts_which_clear_after_their_return(
-    whole: Cluster, prometheus: Prometheus, request: pytest.FixtureRequest
+def test_alerts_fire_on_power_loss_and_clear_on_return(
+    cluster: Cluster, prometheus: Prometheus, request: pytest.FixtureRequest
 ) -> None:
     limit_s = 60 if "short" in request.node.name else 600
     wait_for("no alert at first", lambda: not prometheus.firing(), limit_s)
     load = ["--seconds", str(limit_s * 3), "--rate", "15", "--conns", "4", "--timeout", "10"]
-    writer = whole.start_ledger("write", [1, 2], "alerts", *load)
+    writer = cluster.start_ledger("write", [1, 2], "alerts", *load)
 
     def raised(wanted: set[str]) -> float:
         began = time.monotonic()
@@ -114,13 +115,13 @@ def test_nodes_without_power_raise_their_alerts_which_clear_after_their_return(
         except TimeoutError as error:
             raise AssertionError(f"{error}; firing: {prometheus.firing()}") from None
 
-    whole.world.poweroff(4)
-    REPORT.figure("8 alerts", "one node off: all its alerts fire after", raised(ONE_AWAY))
-    whole.world.poweroff(3)
-    REPORT.figure("8 alerts", "two nodes off: all their alerts fire after", raised(TWO_AWAY))
+    cluster.world.poweroff(4)
+    REPORT.figure("8 alerts", "one node off: all its alerts fire after", raised(ONE_OFFLINE))
+    cluster.world.poweroff(3)
+    REPORT.figure("8 alerts", "two nodes off: all their alerts fire after", raised(TWO_OFFLINE))
     REPORT.details["alerts with two nodes off"] = sorted(prometheus.firing())
     for node in (3, 4):
-        whole.world.poweron(node)
+        cluster.world.poweron(node)
     finish(writer, stop_line="stop")
     # The nodes themselves report a cascade for one minute, independently of the rules.
     remembered = {"CascadingFailureDetected"} if limit_s == 60 else set()
@@ -128,13 +129,13 @@ def test_nodes_without_power_raise_their_alerts_which_clear_after_their_return(
     REPORT.figure("8 alerts", "all clear after the return", took_s)
 
 
-def test_every_command_of_the_runbooks_runs_on_a_cluster(whole: Cluster) -> None:
+def test_every_runbook_command_runs(cluster: Cluster) -> None:
     """Commands that do not apply to a healthy cluster of one pool without replication or Vault must be refused."""
-    world, said = whole.world, {}
+    world, ran = cluster.world, set()
     with root_s3(world, 1) as s3:
         s3.expect("PUT", "/photos")
-    assert whole.put(1, "runbook", 1) == 200
-    environ = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")} | {
+    assert cluster.put(1, "runbook", 1) == 200
+    settings = {
         "HOLDFAST_ENDPOINT": "http://{}:{}".format(*world.s3(1)),
         "HOLDFAST_ROOT_USER": world.credentials.access_key,
         "HOLDFAST_ROOT_PASSWORD": world.credentials.secret_key,
@@ -146,14 +147,12 @@ def test_every_command_of_the_runbooks_runs_on_a_cluster(whole: Cluster) -> None
     for words in documents.commands("\n".join([documents.read("docs/ALERTS.md"), *tasks])):
         command = " ".join(words).replace("BUCKET", "photos")
         command = re.sub(r"NODE:PATH|node2:9002/data/disk3", drive, command)
-        if command in said or command.startswith("node "):  # see test_node_commands.py
+        if command in ran or command.startswith("node "):  # see test_node_commands.py
             continue
-        argv = [sys.executable, "-m", "node.cli", *command.split()]
-        process = world.client(
-            argv, cwd=ROOT, env=environ, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
-        )
-        text, _ = process.communicate(timeout=60)
-        said[command] = text
+        with world.network():
+            done = run_cli(settings, *command.split())
+        text = done.stdout + done.stderr
+        ran.add(command)
         refused = command.startswith(
             (
                 "drive rebuild",
@@ -165,9 +164,9 @@ def test_every_command_of_the_runbooks_runs_on_a_cluster(whole: Cluster) -> None
                 "encryption usage",
             )
         )
-        assert process.returncode == int(refused), f"holdfast {command}: {text}"
+        assert done.returncode == int(refused), f"holdfast {command}: {text}"
         # These may have nothing to print.
         assert text.strip() or command.startswith(("logs", "trace")), command
         assert "Traceback" not in text and "Usage:" not in text, text
-    assert {"status", "heal --pause", "heal --resume", f"drive rebuild {drive}"} <= set(said)
-    REPORT.details["runbook commands"] = sorted(said)
+    assert {"status", "heal --pause", "heal --resume", f"drive rebuild {drive}"} <= ran
+    REPORT.details["runbook commands"] = sorted(ran)

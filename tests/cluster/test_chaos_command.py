@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from chaos.trial import HEADER
-from chaos.world import ROOT
+from chaos.environments import ROOT
+from chaos.runner import HEADER
 
 from .dev_cluster import free_base_port
 
@@ -33,7 +33,7 @@ seconds = 3
 """
 
 
-def test_a_run_ends_with_a_verdict_a_report_and_an_exit_code(tmp_path: Path) -> None:
+def test_run_ends_with_a_result_a_report_and_an_exit_code(tmp_path: Path) -> None:
     """No request fails and nothing is lost, so the only reported problem is the scenario's impossible limit."""
     (tmp_path / "unfair.toml").write_text(SCENARIO + "failed = 0\nrequests = 1")
     command = [sys.executable, "-m", "node.cli", "chaos", "run", "--out", str(tmp_path / "out")]
@@ -55,7 +55,7 @@ def test_a_run_ends_with_a_verdict_a_report_and_an_exit_code(tmp_path: Path) -> 
 
 
 @pytest.mark.full
-def test_a_running_cluster_that_allows_it_is_hurt_and_left_running(tmp_path: Path) -> None:
+def test_running_cluster_with_allow_chaos_is_tested_and_left_running(tmp_path: Path) -> None:
     (tmp_path / "fair.toml").write_text(SCENARIO + "failed = 0")
     environ = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
     holdfast, home = [sys.executable, "-m", "node.cli"], tmp_path / "cluster"

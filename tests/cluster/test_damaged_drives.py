@@ -11,14 +11,11 @@ import os
 import re
 import shutil
 import signal
-import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-
-from node.cli.dev import NODE_COMMAND
 
 from .dev_cluster import DevCluster
 
@@ -26,9 +23,9 @@ pytestmark = pytest.mark.timeout(400)
 LARGE = bytes(range(256)) * 8192
 
 
-def flip(file: Path, place: float = 0.5) -> None:
+def flip(file: Path, position: float = 0.5) -> None:
     data = bytearray(file.read_bytes())
-    data[int(len(data) * place)] ^= 1
+    data[int(len(data) * position)] ^= 1
     file.write_bytes(data)
 
 
@@ -76,8 +73,8 @@ def no_manifest(drive: Path, _older: Path) -> None:
 
 
 Damage = Callable[[Path, Path], None]
-BY_ITSELF = (log, shards, older_format, older_catalog, older_copy)
-BY_COMMAND = (table, manifest, format_json, no_manifest)
+REPAIRED_AUTOMATICALLY = (log, shards, older_format, older_catalog, older_copy)
+NEEDS_COMMAND = (table, manifest, format_json, no_manifest)
 QUICK = {(log, 1), (older_copy, 8), (table, 1)}
 CASES = [
     pytest.param(
@@ -86,19 +83,15 @@ CASES = [
         id=f"{damage.__name__}-{drives}",
         marks=() if (damage, drives) in QUICK else pytest.mark.full,
     )
-    for damage in (*BY_ITSELF, *BY_COMMAND)
+    for damage in (*REPAIRED_AUTOMATICALLY, *NEEDS_COMMAND)
     for drives in (1, 4, 8)
 ]
 
 
 @pytest.fixture
 def world() -> Iterator[DevCluster]:
-    world = DevCluster()
-    try:
-        world.up()
+    with DevCluster() as world:
         yield world
-    finally:
-        world.down()
 
 
 def cut_power(world: DevCluster, node: int) -> None:
@@ -112,13 +105,6 @@ def cut_power(world: DevCluster, node: int) -> None:
     world.kill(node)
 
 
-def holdfast(world: DevCluster, *words: str) -> subprocess.CompletedProcess[str]:
-    member = world.members[0]
-    asked = (*NODE_COMMAND[:-1], *words, "--endpoint", member.s3)
-    environment = member.environment
-    return subprocess.run(asked, env=environment, capture_output=True, text=True, timeout=100)
-
-
 def read(client: Any, key: str) -> bytes:
     return client.get_object(Bucket="bucket", Key=key)["Body"].read()
 
@@ -128,7 +114,7 @@ def listed(client: Any) -> list[str]:
 
 
 @pytest.mark.parametrize(("damage", "drives"), CASES)
-def test_clients_get_what_is_right_and_the_cluster_gets_whole(
+def test_reads_stay_correct_and_redundancy_is_restored(
     world: DevCluster, damage: Damage, drives: int
 ) -> None:
     client = world.client(1)
@@ -156,19 +142,19 @@ def test_clients_get_what_is_right_and_the_cluster_gets_whole(
         damage(world.drive(*each), older[each])
     for node in nodes:
         world.start(node)
-    right = ["large", *sorted(f"replaced{number}" for number in range(20))]
-    helped: set[str] = set()
+    expected = ["large", *sorted(f"replaced{number}" for number in range(20))]
+    commands_run: set[str] = set()
 
-    def is_whole() -> bool:
+    def is_healthy() -> bool:
         """Checks the data, runs the commands that `status` suggests, and returns whether all objects are healthy."""
-        assert listed(client) == right
+        assert listed(client) == expected
         assert read(client, "replaced7") == b"new"
-        for command in re.findall("`holdfast (drive [^`]*)`", holdfast(world, "status").stdout):
-            if command not in helped:
-                helped.add(command)
-                holdfast(world, *command.split())
-        return holdfast(world, "heal", "--census").returncode == 0
+        for command in re.findall("`holdfast (drive [^`]*)`", world.run("status").stdout):
+            if command not in commands_run:
+                commands_run.add(command)
+                world.run(*command.split())
+        return world.scan_is_healthy()
 
-    world.until(is_whole, "every object to be whole", 200)
+    world.until(is_healthy, "all objects to be healthy", 200)
     assert read(client, "large") == LARGE
-    assert bool(helped) == (damage in BY_COMMAND)
+    assert bool(commands_run) == (damage in NEEDS_COMMAND)

@@ -31,12 +31,8 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(SECONDS + 600)]
 
 @pytest.fixture
 def world() -> Iterator[DevCluster]:
-    world = DevCluster()
-    try:
-        world.up()
+    with DevCluster() as world:
         yield world
-    finally:
-        world.down()
 
 
 def losses(world: DevCluster, *nodes: int) -> Counter[str]:
@@ -48,7 +44,7 @@ def losses(world: DevCluster, *nodes: int) -> Counter[str]:
     return found
 
 
-def test_nobody_is_taken_for_dead_under_full_load(world: DevCluster) -> None:
+def test_no_node_is_declared_offline_under_full_load(world: DevCluster) -> None:
     world.client().create_bucket(Bucket="s3load")
     before = losses(world, *world.numbers)
     assert len(before) == 12  # four nodes with three peers each

@@ -18,7 +18,7 @@ import pytest
 from node.cli.dev import Credentials
 
 from .dev_cluster import ROOT, DevCluster
-from .golden_drives import SETTINGS, seen
+from .golden_drives import SETTINGS, snapshot
 from .snapshots import connect, differences, outcome
 
 RELEASES = ROOT / "tests" / "golden" / "releases"
@@ -28,25 +28,27 @@ pytestmark = pytest.mark.timeout(300)
 
 
 @pytest.fixture(scope="module", params=CLUSTERS, ids=lambda path: f"{path.parent.name}-{path.stem}")
-def facts(request: pytest.FixtureRequest) -> dict[str, Any]:
+def manifest(request: pytest.FixtureRequest) -> dict[str, Any]:
     return {"path": request.param, **json.loads(request.param.read_text())}
 
 
 @pytest.fixture(scope="module")
-def world(facts: dict[str, Any], tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
-    user, password = facts["keys"]["root"]
+def world(
+    manifest: dict[str, Any], tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[DevCluster]:
+    user, password = manifest["keys"]["root"]
     world = DevCluster(
-        nodes=facts["nodes"],
-        pools=facts["pools"],
-        drives=facts["drives"],
+        nodes=manifest["nodes"],
+        pools=manifest["pools"],
+        drives=manifest["drives"],
         credentials=Credentials(
-            user=user, password=password, cluster_secret=facts["cluster_secret"]
+            user=user, password=password, cluster_secret=manifest["cluster_secret"]
         ),
         **SETTINGS,
     )
     try:
-        unpack(facts["path"], tmp_path_factory.mktemp("drives"), world)
-        world.listed_pools = facts["pools"]
+        unpack(manifest["path"], tmp_path_factory.mktemp("drives"), world)
+        world.listed_pools = manifest["pools"]
         for node in world.numbers:
             world.start(node)
         world.wait_ready(*world.numbers)
@@ -73,23 +75,27 @@ def unpack(path: Path, folder: Path, world: DevCluster) -> None:
         file.write_text(text)
 
 
-def test_everything_is_there_as_it_was(world: DevCluster, facts: dict[str, Any]) -> None:
-    assert len(facts["seen"]) > 80
-    assert differences(facts["seen"], seen(world, facts["keys"])) == []
+def test_responses_match_those_of_the_release(world: DevCluster, manifest: dict[str, Any]) -> None:
+    assert len(manifest["seen"]) > 80
+    assert differences(manifest["seen"], snapshot(world, manifest["keys"])) == []
 
 
-def test_it_is_used_as_before(world: DevCluster, facts: dict[str, Any]) -> None:
-    s3 = {who: connect(world.s3_url(len(world.members)), key) for who, key in facts["keys"].items()}
+def test_old_keys_locks_uploads_and_versions_keep_working(
+    world: DevCluster, manifest: dict[str, Any]
+) -> None:
+    s3 = {
+        who: connect(world.s3_url(len(world.members)), key) for who, key in manifest["keys"].items()
+    }
     assert outcome(s3["reader"].get_object, Bucket="plain", Key="small")["ContentLength"] == 100
     assert outcome(s3["reader"].put_object, Bucket="plain", Key="no", Body=b"") == "AccessDenied"
     assert "ETag" in outcome(s3["writer"].put_object, Bucket="plain", Key="new", Body=b"new")
 
-    key, version = facts["locked"]
+    key, version = manifest["locked"]
     locked = {"Bucket": "locked", "Key": key, "VersionId": version}
     assert outcome(s3["root"].delete_object, **locked) == "AccessDenied"
     assert isinstance(outcome(s3["root"].get_object, **locked), dict)
 
-    upload = facts["upload"]
+    upload = manifest["upload"]
     at = {"Bucket": "plain", "Key": upload["key"]}
     done = outcome(
         s3["root"].complete_multipart_upload,
@@ -109,4 +115,4 @@ def test_it_is_used_as_before(world: DevCluster, facts: dict[str, Any]) -> None:
 
 
 def test_every_object_has_all_its_shards(world: DevCluster) -> None:
-    world.until(lambda: "whole" in world.command("heal", "--census"), "every object to be whole")
+    world.wait_repaired(90)

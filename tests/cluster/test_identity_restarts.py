@@ -10,28 +10,30 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-import boto3
 import pytest
-from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from node.cli.client import AdminClient, ClientConfig, console_of
+from node.cli.dev import Credentials
 from node.config.options import Secret
 
-from .dev_cluster import CREDENTIALS, DevCluster
+from .dev_cluster import DevCluster
+from .snapshots import connect
 
 pytestmark = pytest.mark.timeout(400)
+# Unique to this module, because one test searches the command lines of all processes for them.
+CREDENTIALS = Credentials(
+    user="identity-root",
+    password="identity-root-password",
+    cluster_secret="first-secret-of-the-identity-cluster",
+)
 OLD, NEW = CREDENTIALS.cluster_secret, "another-secret-of-this-test-cluster"
 
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[DevCluster]:
-    world = DevCluster(nodes=3, drives=2)
-    try:
-        world.up()
+    with DevCluster(nodes=3, drives=2, credentials=CREDENTIALS) as world:
         yield world
-    finally:
-        world.down()
 
 
 @pytest.fixture(scope="module")
@@ -53,17 +55,8 @@ def key(world: DevCluster) -> tuple[str, str]:
 
 def listing(world: DevCluster, node: int, key: tuple[str, str]) -> str:
     """Calls ListBuckets with this key. Returns the error code, or "" on success."""
-    config = Config(retries={"total_max_attempts": 1}, connect_timeout=5, read_timeout=30)
-    client: Any = boto3.client(
-        "s3",
-        endpoint_url=world.s3_url(node),
-        aws_access_key_id=key[0],
-        aws_secret_access_key=key[1],
-        region_name="us-east-1",
-        config=config,
-    )
     try:
-        client.list_buckets()
+        connect(world.s3_url(node), key).list_buckets()
     except ClientError as error:
         return str(error.response["Error"]["Code"])
     return ""
@@ -71,12 +64,12 @@ def listing(world: DevCluster, node: int, key: tuple[str, str]) -> str:
 
 def health(world: DevCluster, node: int) -> dict[str, Any]:
     try:
-        with urllib.request.urlopen(f"{world.s3_url(node)}/health/ready", timeout=5) as answer:
-            return dict(json.load(answer))
+        with urllib.request.urlopen(f"{world.s3_url(node)}/health/ready", timeout=5) as response:
+            return dict(json.load(response))
     except urllib.error.HTTPError as error:
         return dict(json.load(error))
     except OSError:
-        return {"reasons": ["no answer"], "nodes": {"alive": 0}}
+        return {"reasons": ["no response"], "nodes": {"alive": 0}}
 
 
 def copies(world: DevCluster, node: int) -> list[bytes]:
@@ -87,8 +80,8 @@ def copies(world: DevCluster, node: int) -> list[bytes]:
     ]
 
 
-def _knows_all_but_the_drives(reasons: list[str]) -> bool:
-    return any("misses" in reason for reason in reasons) and not any(
+def _lacks_only_drives(reasons: list[str]) -> bool:
+    return any("more drives" in reason for reason in reasons) and not any(
         "identities" in reason for reason in reasons
     )
 
@@ -99,15 +92,15 @@ def test_no_secret_is_in_process_lists_logs_or_metrics(
     assert listing(world, 1, key) == ""
     assert listing(world, 2, (key[0], key[1][::-1])) == "SignatureDoesNotMatch"
     secrets = {CREDENTIALS.password, CREDENTIALS.cluster_secret, key[1], key[1][::-1]}
-    told = {str(member.log): member.log.read_text() for member in world.members}
+    texts = {f"log {node}": world.log(node) for node in world.numbers}
     for commands in Path("/proc").glob("[0-9]*/cmdline"):
         with suppress(OSError):  # the process has exited
-            told[str(commands)] = commands.read_text(errors="replace")
-    told["metrics"] = world.metrics(1)
-    assert not [place for place, text in told.items() if any(each in text for each in secrets)]
+            texts[str(commands)] = commands.read_text(errors="replace")
+    texts["metrics"] = world.metrics(1)
+    assert not [place for place, text in texts.items() if any(each in text for each in secrets)]
 
 
-def test_a_lone_node_knows_its_users(world: DevCluster, key: tuple[str, str]) -> None:
+def test_node_without_a_quorum_knows_its_users(world: DevCluster, key: tuple[str, str]) -> None:
     assert listing(world, 2, key) == ""
     # The six copies are identical once the last change has reached every drive.
     world.until(
@@ -123,7 +116,7 @@ def test_a_lone_node_knows_its_users(world: DevCluster, key: tuple[str, str]) ->
     world.start(2)
     world.wait_ready(2, what="live")
     world.until(
-        lambda: _knows_all_but_the_drives(health(world, 2)["reasons"]),
+        lambda: _lacks_only_drives(health(world, 2)["reasons"]),
         "node 2 to know the identities, and that it lacks drives",
     )
     # Only a node that knows the key can reject a wrong signature. Other requests fail for lack of a quorum.
@@ -145,13 +138,13 @@ def _restart_each(world: DevCluster, key: tuple[str, str], **settings: str) -> N
         world.wait_ready(*world.numbers)
         world.until(
             lambda: all(health(world, n)["nodes"]["alive"] == 3 for n in world.numbers),
-            "every node to hear every other one",
+            "all nodes to be online",
         )
         for other in world.numbers:
             assert listing(world, other, key) == "", f"node {other} after node {node}"
 
 
-def test_a_new_secret_takes_one_pass_and_one_more_to_forget_the_old(
+def test_cluster_secret_is_rotated_in_two_rolling_restarts(
     world: DevCluster, key: tuple[str, str]
 ) -> None:
     new = {"HOLDFAST_CLUSTER_SECRET": NEW}
@@ -160,7 +153,7 @@ def test_a_new_secret_takes_one_pass_and_one_more_to_forget_the_old(
     world.stop(1)
     world.settings = {"HOLDFAST_CLUSTER_SECRET": OLD}
     world.start(1)
-    world.until(lambda: "HOLDFAST_CLUSTER_SECRET" in world.log(1), "node 1 to say what is wrong")
+    world.until(lambda: "HOLDFAST_CLUSTER_SECRET" in world.log(1), "node 1 to log the mismatch")
     world.until(lambda: health(world, 1)["nodes"]["alive"] == 1, "node 1 to be alone")
     assert not world.ready(1)
     world.stop(1)

@@ -38,7 +38,7 @@ NAME = "selftest"
 
 
 @pytest.fixture(scope="module")
-def built() -> Iterator[Lab]:
+def started_lab() -> Iterator[Lab]:
     if reason := missing_requirement():
         pytest.skip(reason)
     command = [sys.executable, "-I", "-S", "-c", SERVER, "{ip}"]
@@ -49,17 +49,17 @@ def built() -> Iterator[Lab]:
 
 
 @pytest.fixture
-def lab(built: Lab) -> Lab:
+def lab(started_lab: Lab) -> Lab:
     """The laboratory with every node powered, running and reachable."""
-    built.fabric.heal()
-    for node in built.nodes:
-        if not built.context.powered(node):
-            built.poweron(node)
-        built.resume(node)
-        if not built.pids(node):
-            built.start(node)
-        built.wait_port(node, 9000)
-    return built
+    started_lab.fabric.heal()
+    for node in started_lab.nodes:
+        if not started_lab.context.powered(node):
+            started_lab.poweron(node)
+        started_lab.resume(node)
+        if not started_lab.pids(node):
+            started_lab.start(node)
+        started_lab.wait_port(node, 9000)
+    return started_lab
 
 
 def connect(lab: Lab, node: int, source: int | str = "client") -> socket.socket:
@@ -111,31 +111,33 @@ def write(path: Path, data: bytes, sync: bool = True) -> None:
             os.fsync(handle.fileno())
 
 
-def test_poweroff_is_silent_and_the_returned_node_resets_old_connections(lab: Lab) -> None:
+def test_poweroff_sends_nothing_and_poweron_resets_old_connections(lab: Lab) -> None:
     sniffer, sock, idle = Sniffer(lab, "client", 2), connect(lab, 2), connect(lab, 2)
     echo(sock)
     ports = {sock.getsockname()[1], idle.getsockname()[1]}
     sniffer.flags()
     lab.poweroff(2)
     sock.settimeout(1.5)
-    sock.sendall(b"anyone?")
+    sock.sendall(b"ping")
     with pytest.raises(TimeoutError):
         sock.recv(10)
     assert established(sock) and established(idle)
-    assert sniffer.flags() == [], "a frame of the dead node escaped"
+    assert sniffer.flags() == [], "a frame of the powered-off node escaped"
     assert lab.pids(2) == []
     lab.poweron(2)
     lab.wait_port(2, 9000)
     sock.settimeout(10)
     with pytest.raises(ConnectionResetError):  # the new kernel does not know the connection
         sock.recv(10)
-    assert not [f for f in sniffer.flags(ports) if f and f & 1], "a FIN of the dead host escaped"
+    assert not [f for f in sniffer.flags(ports) if f and f & 1], (
+        "a FIN of the powered-off node escaped"
+    )
     assert established(idle)  # only a keepalive or a timeout can detect the loss
     for each in (sock, idle, sniffer.sock):
         each.close()
 
 
-def test_kill_tells_the_peers_and_keeps_the_page_cache(lab: Lab) -> None:
+def test_kill_closes_connections_and_keeps_the_page_cache(lab: Lab) -> None:
     path = lab.drives.path(3, 1) / "cached"
     write(path, b"c", sync=False)
     with connect(lab, 3) as sock:
@@ -162,7 +164,7 @@ def test_unsynced_data_is_lost_and_synced_data_kept_at_poweroff(lab: Lab) -> Non
     assert sorted(os.listdir(drive)) == ["lost+found", "synced"]
 
 
-def test_hang_keeps_the_kernel_alive_and_hang_host_does_not(lab: Lab) -> None:
+def test_hung_node_accepts_connections_and_hung_host_does_not(lab: Lab) -> None:
     lab.hang(1)
     with connect(lab, 1) as accepted_by_the_kernel:
         with pytest.raises(TimeoutError):
@@ -259,7 +261,7 @@ def test_a_hung_drive_blocks_until_released_and_does_not_block_a_poweroff(lab: L
     stuck.wait(5)
 
 
-def test_the_reaper_clears_away_after_its_owner_was_killed() -> None:
+def test_reaper_cleans_up_after_the_owner_is_killed() -> None:
     if reason := missing_requirement():
         pytest.skip(reason)
     name = f"{NAME}-crash"

@@ -19,11 +19,11 @@ from typing import Any
 import pytest
 
 from chaos.cluster import BUCKET, REPAIR_S, Cluster, finish
+from chaos.environments import DRIVES, NODES, LabEnvironment, drive_process, root_s3
+from chaos.http_client import TransportError
 from chaos.lab import Lab
 from chaos.ledger import value
 from chaos.observer import OPEN, samples, wait_for
-from chaos.wire import WireError
-from chaos.world import DRIVES, NODES, LabEnvironment, drive_process, root_s3
 
 from .report import REPORT
 
@@ -34,11 +34,11 @@ LOAD = ["--seconds", "120", "--rate", "90", "--conns", "12", "--timeout", "20"]
 
 
 @pytest.fixture
-def lab(whole: Cluster) -> Iterator[Lab]:
+def lab(cluster: Cluster) -> Iterator[Lab]:
     """The laboratory of the shared cluster. Clears all faults after the test."""
-    if not isinstance(whole.world, LabEnvironment):
+    if not isinstance(cluster.world, LabEnvironment):
         pytest.skip("only the laboratory can do this")
-    lab = whole.world.lab
+    lab = cluster.world.lab
     yield lab
     lab.fabric.heal()
     for node in NODES:
@@ -51,7 +51,7 @@ def lab(whole: Cluster) -> Iterator[Lab]:
                 lab.drives.ok(node, drive)
 
 
-def ride_out(
+def run_with_fault(
     cluster: Cluster,
     name: str,
     through: list[int],
@@ -92,7 +92,7 @@ def ride_out(
 # -- nodes and links
 
 
-def test_a_client_whose_node_dies_goes_on_at_another(whole: Cluster, lab: Lab) -> None:
+def test_client_fails_over_when_its_node_loses_power(cluster: Cluster, lab: Lab) -> None:
     """Each write goes to node 4. If that fails, it is repeated immediately at node 1 with the same key and value."""
     acknowledged: dict[str, int] = {}
     slowest_s = 0.0
@@ -105,62 +105,65 @@ def test_a_client_whose_node_dies_goes_on_at_another(whole: Cluster, lab: Lab) -
         body = value(key, number, 4096)
         if not off and time.monotonic() >= cut:
             # This write is in flight at the power cut, and leaves its lock and partial data behind.
-            with root_s3(whole.world, 4, timeout_s=0.05) as s3, contextlib.suppress(WireError):
+            with (
+                root_s3(cluster.world, 4, timeout_s=0.05) as s3,
+                contextlib.suppress(TransportError),
+            ):
                 s3.call("PUT", f"/{BUCKET}/{key}", body=body)
-            cut, off = whole.world.poweroff(4), True
-        if not off and whole.put(4, key, number) == 200:
+            cut, off = cluster.world.poweroff(4), True
+        if not off and cluster.put(4, key, number) == 200:
             acknowledged[key] = number
             continue
         began = time.monotonic()
-        assert whole.put(1, key, number) == 200
+        assert cluster.put(1, key, number) == 200
         slowest_s = max(slowest_s, time.monotonic() - began)
         acknowledged[key] = number
-    REPORT.figure("7 mover", "slowest repetition at another node", slowest_s, limit=15, aim=2)
+    REPORT.figure("7 failover", "slowest retry at another node", slowest_s, limit=15, aim=2)
     for key, version in acknowledged.items():
-        assert whole.get(2, key) == (200, value(key, version, 4096))
+        assert cluster.get(2, key) == (200, value(key, version, 4096))
 
 
-def test_a_one_way_cut_costs_no_request_of_the_others(whole: Cluster, lab: Lab) -> None:
+def test_one_way_partition_fails_no_request_at_other_nodes(cluster: Cluster, lab: Lab) -> None:
     def cut() -> None:
         lab.fabric.partition("4>1,2,3")  # node 4 receives packets, but its own are dropped
         began = time.monotonic()
 
         def opened() -> bool:
-            return whole.breakers_everywhere(4, OPEN)
+            return cluster.breakers_everywhere(4, OPEN)
 
         took_s = wait_for("breakers of node 4 are open", opened, 8, since=began)
         REPORT.figure("7 one-way", "breakers of the survivors open after", took_s, limit=8, aim=3)
         wait_for(
-            "node 4 knows that it is alone", lambda: not whole.observer.healthy(4), 8, since=began
+            "node 4 knows that it is alone", lambda: not cluster.observer.healthy(4), 8, since=began
         )
         asked = time.monotonic()
-        assert whole.put(4, "one-way", 1) == 503
+        assert cluster.put(4, "one-way", 1) == 503
         assert time.monotonic() - asked < 2
 
-    ride_out(whole, "one-way", [1, 2, 3], cut, lab.fabric.heal, hold_s=2.0)
-    wait_for("all nodes take writes", whole.ready, 30)
+    run_with_fault(cluster, "one-way", [1, 2, 3], cut, lab.fabric.heal, hold_s=2.0)
+    wait_for("all nodes accept writes", cluster.ready, 30)
 
 
-def test_lost_packets_cost_no_request_of_the_others(whole: Cluster, lab: Lab) -> None:
+def test_packet_loss_fails_no_request_at_other_nodes(cluster: Cluster, lab: Lab) -> None:
     """Drops 30 % of the frames to and from node 4."""
-    sick = lambda: lab.fabric.slow(4, loss=30)  # noqa: E731
-    ride_out(whole, "loss", [1, 2, 3], sick, lambda: lab.fabric.unslow(4), hold_s=8.0)
+    inject = lambda: lab.fabric.slow(4, loss=30)  # noqa: E731
+    run_with_fault(cluster, "loss", [1, 2, 3], inject, lambda: lab.fabric.unslow(4), hold_s=8.0)
 
 
-def test_a_slow_link_costs_no_request_of_the_others(whole: Cluster, lab: Lab) -> None:
+def test_slow_link_fails_no_request_at_other_nodes(cluster: Cluster, lab: Lab) -> None:
     """Adds 500 ms in each direction."""
-    sick = lambda: lab.fabric.slow(4, delay=500)  # noqa: E731
-    ride_out(whole, "delay", [1, 2, 3], sick, lambda: lab.fabric.unslow(4), hold_s=8.0)
+    inject = lambda: lab.fabric.slow(4, delay=500)  # noqa: E731
+    run_with_fault(cluster, "delay", [1, 2, 3], inject, lambda: lab.fabric.unslow(4), hold_s=8.0)
 
 
 # -- drives
 
 
-def test_a_stopped_drive_process_costs_no_request(whole: Cluster, lab: Lab) -> None:
+def test_stopped_drive_process_fails_no_request(cluster: Cluster, lab: Lab) -> None:
     pid = drive_process(lab.pids(2), lab.drives.path(2, 1))
     try:
-        ride_out(
-            whole,
+        run_with_fault(
+            cluster,
             "drive-stopped",
             list(NODES),
             lambda: os.kill(pid, signal.SIGSTOP),
@@ -168,18 +171,18 @@ def test_a_stopped_drive_process_costs_no_request(whole: Cluster, lab: Lab) -> N
         )
     finally:
         os.kill(pid, signal.SIGCONT)
-    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
+    wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
 
 
-def test_a_drive_that_hangs_in_the_kernel_costs_no_request(whole: Cluster, lab: Lab) -> None:
-    ride_out(
-        whole,
+def test_drive_hung_in_the_kernel_fails_no_request(cluster: Cluster, lab: Lab) -> None:
+    run_with_fault(
+        cluster,
         "drive-hung",
         list(NODES),
         lambda: lab.drives.hang(3, 2),
         lambda: lab.drives.ok(3, 2),
     )
-    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
+    wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
 
 
 def state_of(cluster: Cluster, lab: Lab, node: int, drive: int) -> float | None:
@@ -192,45 +195,47 @@ def state_of(cluster: Cluster, lab: Lab, node: int, drive: int) -> float | None:
 @pytest.mark.parametrize(
     "how", ["once", *(pytest.param(how, marks=pytest.mark.full) for how in ("always", "read-only"))]
 )
-def test_a_drive_that_fails_its_syncs_costs_no_request_and_comes_back(
-    whole: Cluster, lab: Lab, how: str
+def test_failed_sync_fails_no_request_and_the_drive_recovers(
+    cluster: Cluster, lab: Lab, how: str
 ) -> None:
     """Faults in the block device: one write fails, all writes fail, or the file system becomes read-only."""
     node, drive = 3, 2
-    mark = whole.world.log_path(node).stat().st_size
-    said = b"read back from the device after a failed sync"
+    mark = cluster.world.log_path(node).stat().st_size
+    event = b"verified after a failed sync"
 
     def out() -> bool:
-        if state_of(whole, lab, node, drive) not in (0, None):
+        if state_of(cluster, lab, node, drive) not in (0, None):
             return True
         if how == "once":  # repeat until the failed write belongs to the drive process
             lab.drives.fail_writes(node, drive)
         return False
 
-    def sick() -> None:
+    def inject() -> None:
         if how == "always":
             lab.drives.fail(node, drive, "write")
         elif how == "read-only":
             lab.drives.readonly(node, drive)
         wait_for("the drive is out", out, 30, 0.3)
 
-    def well() -> None:
+    def clear() -> None:
         if how != "once":
-            assert state_of(whole, lab, node, drive) != 0
+            assert state_of(cluster, lab, node, drive) != 0
         lab.drives.ok(node, drive)  # a failure may still be pending
 
-    ride_out(whole, f"sync-{how}", list(NODES), sick, well)
-    took_s = wait_for("the drive counts again", lambda: state_of(whole, lab, node, drive) == 0, 60)
-    REPORT.figure(f"7 sync-{how}", "the drive counts again, after the load, in", took_s)
-    assert said in whole.world.log_path(node).read_bytes()[mark:]
-    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
+    run_with_fault(cluster, f"sync-{how}", list(NODES), inject, clear)
+    took_s = wait_for(
+        "the drive is online again", lambda: state_of(cluster, lab, node, drive) == 0, 60
+    )
+    REPORT.figure(f"7 sync-{how}", "the drive is online again, after the load, in", took_s)
+    assert event in cluster.world.log_path(node).read_bytes()[mark:]
+    wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
 
 
-def test_rotten_shards_and_headers_are_read_around_and_repaired(whole: Cluster, lab: Lab) -> None:
+def test_corrupt_shards_and_headers_are_bypassed_and_repaired(cluster: Cluster, lab: Lab) -> None:
     key, size = "rot", 3 * MIB
     before = {path for node in NODES for drive in DRIVES for path in shard_files(lab, node, drive)}
-    assert whole.put(1, key, 1, size) == 200
-    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
+    assert cluster.put(1, key, 1, size) == 200
+    wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
     mine = [
         (node, drive, path)
         for node in NODES
@@ -253,13 +258,13 @@ def test_rotten_shards_and_headers_are_read_around_and_repaired(whole: Cluster, 
         for drive in DRIVES:
             lab.drives.drop_caches(node, drive)
 
-    def mended() -> bool:
+    def repaired() -> bool:
         for node in NODES:  # reads detect corruption, and prefer local shards
-            assert whole.get(node, key) == (200, value(key, 1, size))
+            assert cluster.get(node, key) == (200, value(key, 1, size))
         return all(path.read_bytes() == right[path] for path in bodies)
 
-    took_s = wait_for("the rotten shards are right again", mended, REPAIR_S, 0.5)
-    REPORT.figure("7 rot", f"{len(bodies)} rotten shards of 16 right again after", took_s)
+    took_s = wait_for("the corrupt shards are repaired", repaired, REPAIR_S, 0.5)
+    REPORT.figure("7 rot", f"{len(bodies)} corrupt shards of 16 repaired after", took_s)
 
 
 def shard_files(lab: Lab, node: int, drive: int) -> list[Path]:
@@ -267,10 +272,10 @@ def shard_files(lab: Lab, node: int, drive: int) -> list[Path]:
 
 
 @pytest.mark.full
-def test_a_rotten_catalog_is_left_alone_and_costs_nothing(whole: Cluster, lab: Lab) -> None:
+def test_corrupt_catalog_loses_no_data(cluster: Cluster, lab: Lab) -> None:
     """Flips one bit in each data file of a drive's catalog while its node is stopped."""
     load = ["--seconds", "3", "--rate", "60", "--conns", "4"]
-    assert whole.ledger("write", list(NODES), "records", *load)["failed"] == 0
+    assert cluster.ledger("write", list(NODES), "records", *load)["failed"] == 0
     lab.term(4)
     catalog = lab.drives.path(4, 1) / "catalog"
     files = [
@@ -284,65 +289,65 @@ def test_a_rotten_catalog_is_left_alone_and_costs_nothing(whole: Cluster, lab: L
         lab.drives.flip(4, 1, str(path.relative_to(lab.drives.path(4, 1))))
     lab.drives.drop_caches(4, 1)
     lab.start(4)
-    wait_for("all nodes take writes", whole.ready, 60)
-    whole.verify([4], "records")
-    whole.verify([1, 2], "records")
+    wait_for("all nodes accept writes", cluster.ready, 60)
+    cluster.verify([4], "records")
+    cluster.verify([1, 2], "records")
     lab.term(4)
     for path, content in kept.items():
         if path.exists():
             path.write_bytes(content)
     lab.start(4)
-    wait_for("all nodes take writes", whole.ready, 60)
-    whole.verify([4], "records")
-    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
+    wait_for("all nodes accept writes", cluster.ready, 60)
+    cluster.verify([4], "records")
+    wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
 
 
-def test_a_replaced_drive_is_filled_under_load(whole: Cluster, lab: Lab) -> None:
+def test_replaced_drive_is_rebuilt_under_load(cluster: Cluster, lab: Lab) -> None:
     load = ["--seconds", "3", "--rate", "60", "--conns", "4"]
-    assert whole.ledger("write", list(NODES), "old", *load)["failed"] == 0
-    ride_out(
-        whole, "replaced", list(NODES), lambda: lab.drives.replace(4, 3), lambda: None, hold_s=8.0
+    assert cluster.ledger("write", list(NODES), "old", *load)["failed"] == 0
+    run_with_fault(
+        cluster, "replaced", list(NODES), lambda: lab.drives.replace(4, 3), lambda: None, hold_s=8.0
     )
-    took_s = wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
-    REPORT.figure("7 replaced", "census whole, after the load, in", took_s)
-    whole.world.poweroff(1, 2)
-    whole.verify([3, 4], "old")  # needs the shards of the new drive
+    took_s = wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
+    REPORT.figure("7 replaced", "fully redundant, after the load, in", took_s)
+    cluster.world.poweroff(1, 2)
+    cluster.verify([3, 4], "old")  # needs the shards of the new drive
 
 
 @pytest.mark.full
-def test_an_emptied_drive_is_filled_after_a_restart(whole: Cluster, lab: Lab) -> None:
+def test_wiped_drive_is_rebuilt_after_a_restart(cluster: Cluster, lab: Lab) -> None:
     load = ["--seconds", "3", "--rate", "60", "--conns", "4", "--large-every", "2"]
-    assert whole.ledger("write", list(NODES), "wiped", *load)["failed"] == 0
+    assert cluster.ledger("write", list(NODES), "wiped", *load)["failed"] == 0
     lab.drives.wipe(3, 1)
-    whole.verify(list(NODES), "wiped")
+    cluster.verify(list(NODES), "wiped")
     lab.kill(3)
     lab.start(3)
-    wait_for("all nodes take writes", whole.ready, 60)
-    whole.verify(list(NODES), "wiped")
-    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
+    wait_for("all nodes accept writes", cluster.ready, 60)
+    cluster.verify(list(NODES), "wiped")
+    wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
 
 
 @pytest.mark.full
-def test_drives_swapped_between_nodes_are_never_written_to(whole: Cluster, lab: Lab) -> None:
+def test_drives_swapped_between_nodes_are_never_written_to(cluster: Cluster, lab: Lab) -> None:
     load = ["--seconds", "3", "--rate", "60", "--conns", "4"]
-    assert whole.ledger("write", list(NODES), "swap", *load)["failed"] == 0
-    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
+    assert cluster.ledger("write", list(NODES), "swap", *load)["failed"] == 0
+    wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
     one, two = lab.drives.path(3, 2), lab.drives.path(4, 2)
     for node in (3, 4):
         lab.term(node)
     swap_contents(one, two)
     formats = [(path / "format.json").read_bytes() for path in (one, two)]
-    marks = {node: whole.world.log_path(node).stat().st_size for node in (3, 4)}
+    marks = {node: cluster.world.log_path(node).stat().st_size for node in (3, 4)}
     for node in (3, 4):
         lab.start(node)
 
     def named(node: int) -> bool:
-        said = whole.world.log_path(node).read_bytes()[marks[node] :].splitlines()
-        return any(b"disk2" in line and b"in its own place" in line for line in said)
+        lines = cluster.world.log_path(node).read_bytes()[marks[node] :].splitlines()
+        return any(b"disk2" in line and b"original path" in line for line in lines)
 
     for node in (3, 4):
         wait_for(f"node {node} names the drive", lambda node=node: named(node), 30)
-    whole.verify([1, 2], "swap")
+    cluster.verify([1, 2], "swap")
     assert formats == [(path / "format.json").read_bytes() for path in (one, two)]
     for node in (3, 4):
         if lab.pids(node):
@@ -350,9 +355,9 @@ def test_drives_swapped_between_nodes_are_never_written_to(whole: Cluster, lab: 
     swap_contents(one, two)
     for node in (3, 4):
         lab.start(node)
-    wait_for("all nodes take writes", whole.ready, 60)
-    whole.verify(list(NODES), "swap")
-    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
+    wait_for("all nodes accept writes", cluster.ready, 60)
+    cluster.verify(list(NODES), "swap")
+    wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
 
 
 def swap_contents(one: Path, two: Path) -> None:
@@ -367,11 +372,13 @@ def swap_contents(one: Path, two: Path) -> None:
     shutil.rmtree(aside)
 
 
-def test_full_drives_refuse_writes_let_go_and_tear_nothing(whole: Cluster, lab: Lab) -> None:
+def test_full_drives_refuse_writes_allow_deletes_and_corrupt_nothing(
+    cluster: Cluster, lab: Lab
+) -> None:
     """Eight of sixteen drives fill up under load, which leaves a quorum for reads and deletes but not for writes."""
     load = [*LOAD, "--large-every", "2", "--large", str(2 * MIB)]
-    writer = whole.start_ledger("write", list(NODES), "full", *load)
-    whole.wait_for_writes(list(NODES), 20)
+    writer = cluster.start_ledger("write", list(NODES), "full", *load)
+    cluster.wait_for_writes(list(NODES), 20)
     for node in (3, 4):
         for drive in DRIVES:
             lab.drives.full(node, drive, leave=4 * MIB)
@@ -380,14 +387,14 @@ def test_full_drives_refuse_writes_let_go_and_tear_nothing(whole: Cluster, lab: 
     assert figures["wrong"] == []
     odd = [f for f in figures["failures"] if not f["why"].startswith(("503", "507"))]
     assert figures["failed"] > 0 and not odd, odd[:3]
-    assert whole.put(1, "too-much", 1, 4 * MIB) in (503, 507)
-    whole.verify(list(NODES), "full")
-    with root_s3(whole.world, 2) as s3:
+    assert cluster.put(1, "too-much", 1, 4 * MIB) in (503, 507)
+    cluster.verify(list(NODES), "full")
+    with root_s3(cluster.world, 2) as s3:
         assert s3.call("DELETE", f"/{BUCKET}/at-the-cut").status == 204
         assert s3.call("DELETE", f"/{BUCKET}/too-much").status == 204
     for node in (3, 4):
         for drive in DRIVES:
             lab.drives.free(node, drive)
-    wait_for("room again", lambda: whole.put(3, "again", 1, 4 * MIB) == 200, 30)
-    whole.verify(list(NODES), "full")
-    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
+    wait_for("free space", lambda: cluster.put(3, "again", 1, 4 * MIB) == 200, 30)
+    cluster.verify(list(NODES), "full")
+    wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
+from chaos.http_client import Credentials, sign
 from chaos.ledger import KeyState, Operation, summary, value
 from chaos.observer import wait_for
-from chaos.wire import Credentials, sign
 
 from .faulty_s3 import FaultyS3Server
 
@@ -32,15 +32,15 @@ def client(module: str, *argv: str) -> subprocess.Popen[str]:
     )
 
 
-def run_ledger(store: FaultyS3Server, verb: str, journal: Path, *argv: str) -> dict[str, Any]:
+def run_ledger(store: FaultyS3Server, action: str, journal: Path, *argv: str) -> dict[str, Any]:
     common = ["--endpoints", store.endpoint, "--journal", str(journal), "--conns", "3"]
-    with client("ledger", verb, *common, "--large", "100000", "--slots", "4", *argv) as process:
+    with client("ledger", action, *common, "--large", "100000", "--slots", "4", *argv) as process:
         assert process.stdout is not None
         out = process.stdout.read()  # closing its standard input would stop it
     return json.loads(out)
 
 
-def test_an_honest_store_passes(store: FaultyS3Server, tmp_path: Path) -> None:
+def test_correct_server_passes(store: FaultyS3Server, tmp_path: Path) -> None:
     journal = tmp_path / "journal"
     figures = run_ledger(store, "write", journal, "--seconds", "1", "--rate", "150")
     assert figures["failed"] == 0 and figures["wrong"] == []
@@ -51,7 +51,9 @@ def test_an_honest_store_passes(store: FaultyS3Server, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("mode", ["forgets", "damages"])
-def test_a_store_that_lies_is_caught(store: FaultyS3Server, tmp_path: Path, mode: str) -> None:
+def test_dropped_and_corrupted_writes_are_detected(
+    store: FaultyS3Server, tmp_path: Path, mode: str
+) -> None:
     store.mode = mode
     journal = tmp_path / "journal"
     figures = run_ledger(store, "write", journal, "--seconds", "1", "--rate", "200")
@@ -83,7 +85,7 @@ def test_an_acknowledged_write_that_is_lost_later_is_found(
     assert len(wrong) == 1 and wrong[0].startswith(path.removeprefix("/ledger/"))
 
 
-def test_a_value_seen_and_gone_is_found() -> None:
+def test_stale_corrupt_and_missing_values_are_detected() -> None:
     slot = KeyState(key="k", size=10, last=2)
     slot.acked(1)
     slot.outcome_unknown(2)
@@ -108,7 +110,7 @@ def test_the_longest_gap_counts_the_ends_of_the_run() -> None:
     assert [row["s"] for row in figures["seconds"]] == [0, 1, 2, 3, 4, 5]
 
 
-def test_a_stall_shows_as_a_gap_and_the_ledger_stops_when_told(
+def test_stall_shows_as_a_gap_and_the_ledger_stops_on_request(
     store: FaultyS3Server, tmp_path: Path
 ) -> None:
     common = ["--endpoints", store.endpoint, "--journal", str(tmp_path / "j"), "--conns", "2"]
@@ -147,7 +149,7 @@ def test_an_upload_marks_its_progress_and_is_verified(
     assert bad["wrong_mib"] == 1
 
 
-def test_the_signature_is_botocores() -> None:
+def test_signature_matches_botocore() -> None:
     auth = pytest.importorskip("botocore.auth")
     from botocore.awsrequest import AWSRequest
     from botocore.credentials import Credentials as BotoCredentials

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from chaos.world import S3_PORT, LoopbackEnvironment
+from chaos.environments import S3_PORT, LoopbackEnvironment
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -84,16 +84,16 @@ def echo(sock: socket.socket, data: bytes, timeout_s: float = 5.0) -> bool:
     return True
 
 
-def test_a_cut_is_silent_for_the_client_and_for_the_peers(world: LoopbackEnvironment) -> None:
+def test_poweroff_sends_nothing_to_clients_or_peers(world: LoopbackEnvironment) -> None:
     with socket.create_connection(world.s3(4)) as old, socket.create_connection(world.s3(2)) as to2:
         assert echo(old, b"a" * 3_000_000)
         assert echo(to2, b"ping")
         world.poweroff(4)
         assert not world.powered(4)
-        assert not echo(old, b"anyone?", 0.5)  # neither a response nor a close
-        assert echo(to2, b"ping"), "the others go on"
+        assert not echo(old, b"ping", 0.5)  # neither a response nor a close
+        assert echo(to2, b"ping"), "other nodes must still respond"
         with socket.create_connection(world.s3(4), timeout=1) as new:
-            assert not echo(new, b"anyone?", 0.5)
+            assert not echo(new, b"ping", 0.5)
         time.sleep(0.3)  # nothing may arrive during this time
         assert "RST" not in world.log_path(1).read_text()
         assert "FIN" not in world.log_path(1).read_text()
@@ -103,7 +103,7 @@ def test_a_cut_is_silent_for_the_client_and_for_the_peers(world: LoopbackEnviron
         wait_for(world, 1, "RST")  # only now does node 1 learn that the old connection is gone
         assert world.log_path(1).read_text().count("RST") == 1  # still nothing from node 3
         with pytest.raises(ConnectionResetError):
-            echo(old, b"anyone?")
+            echo(old, b"ping")
         with socket.create_connection(world.s3(4)) as again:
             assert echo(again, b"back")
 

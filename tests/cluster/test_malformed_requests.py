@@ -16,15 +16,11 @@ pytestmark = pytest.mark.timeout(600)
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[DevCluster]:
-    world = DevCluster(nodes=1, drives=4)
-    try:
-        world.up()
+    with DevCluster(nodes=1, drives=4) as world:
         yield world
-    finally:
-        world.down()
 
 
-def test_nothing_a_client_asks_is_an_error_of_the_server(world: DevCluster) -> None:
+def test_no_request_causes_a_server_error(world: DevCluster) -> None:
     address = urlsplit(world.s3_url(1))
     assert address.hostname is not None and address.port is not None
     asker = Asker(address.hostname, address.port, CREDENTIALS.user, CREDENTIALS.password)

@@ -16,12 +16,8 @@ pytestmark = pytest.mark.timeout(600)
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[DevCluster]:
-    world = DevCluster(drives=1)
-    try:
-        world.up()
+    with DevCluster(drives=1) as world:
         yield world
-    finally:
-        world.down()
 
 
 class Writer(threading.Thread):
@@ -33,11 +29,11 @@ class Writer(threading.Thread):
         self.clients[0].create_bucket(Bucket="bucket")
         self.written: list[str] = []
         self.lost: list[str] = []
-        self.enough = threading.Event()
+        self.stopping = threading.Event()
 
     def run(self) -> None:
         number = 0
-        while not self.enough.wait(0.05):
+        while not self.stopping.wait(0.05):
             number += 1
             key = f"k{number}"
             (self.written if any(self.put(key, at) for at in range(8)) else self.lost).append(key)
@@ -64,16 +60,16 @@ def open_files(world: DevCluster, node: int) -> set[str]:
     return {each for each in found if each.startswith(("socket:", "pipe:"))}
 
 
-def test_all_nodes_are_restarted_in_their_processes_while_clients_write(world: DevCluster) -> None:
+def test_restart_all_keeps_the_processes_and_fails_no_write(world: DevCluster) -> None:
     writer = Writer(world)
     before = {node: open_files(world, node) for node in world.numbers}
     writer.start()
     try:
-        said = world.command("node", "restart", "--all", bound_s=400)
+        output = world.command("node", "restart", "--all")
     finally:
-        writer.enough.set()
+        writer.stopping.set()
         writer.join()
-    assert said.count("takes writes again") == 4
+    assert output.count("accepts writes again") == 4
     for node in world.numbers:
         assert world.processes[node].poll() is None
         assert world.log(node).count('"the node serves"') == 2
@@ -83,12 +79,12 @@ def test_all_nodes_are_restarted_in_their_processes_while_clients_write(world: D
         assert writer.clients[2].get_object(Bucket="bucket", Key=key)["Body"].read() == key.encode()
 
 
-def test_a_stopped_node_ends_well_and_the_next_is_refused(world: DevCluster) -> None:
-    name = world.members[2].environment["HOLDFAST_NODE"]
+def test_stop_exits_cleanly_and_a_second_node_is_refused(world: DevCluster) -> None:
+    name = world.name(3)
     world.wait_ready(3, what="cluster?maintenance=true")  # the previous test restarted every node
-    assert "has stopped" in world.command("node", "stop", name)
+    assert f"{name}: stopped" in world.command("node", "stop", name)
     assert world.processes.pop(3).wait(15) == 0
-    other = world.members[1].environment["HOLDFAST_NODE"]
-    said = world.command("node", "restart", other, code=1)
-    assert "409 NodeNeeded" in said
+    other = world.name(2)
+    output = world.command("node", "restart", other, code=1)
+    assert "409 NodeNeeded" in output
     assert world.processes[2].poll() is None and world.log(2).count('"the node serves"') == 2

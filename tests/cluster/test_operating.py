@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
-import io
 import json
-import os
 import shutil
 import socket
 import stat
-import sys
 import tarfile
 import tempfile
 import time
@@ -17,69 +13,44 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
-from types import SimpleNamespace
-from unittest import mock
 from urllib.parse import quote
 
-import boto3
 import pytest
 from botocore.exceptions import ClientError
 
-from node.cli import main
-
 from .dev_cluster import CREDENTIALS, DevCluster
+from .snapshots import connect
 
 pytestmark = pytest.mark.timeout(300)
 
 AUDIT = Path(tempfile.mkdtemp(prefix="holdfast-audit-")) / "audit.jsonl"  # of both nodes
-NOBODY = socket.socket()  # reserves a port and never listens
-NOBODY.bind(("127.0.0.1", 0))
+CLOSED_PORT = socket.socket()  # reserves a port and never listens
+CLOSED_PORT.bind(("127.0.0.1", 0))
 HOOK_PASSWORD, HOOK_PATH, REMOTE_SECRET = "hook/pass+word", "T0KEN-of-a-hook", "remote+secret/value"
 
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[DevCluster]:
-    nobody = f"127.0.0.1:{NOBODY.getsockname()[1]}"
-    world = DevCluster(
+    closed = f"127.0.0.1:{CLOSED_PORT.getsockname()[1]}"
+    with DevCluster(
         nodes=2,
         drives=2,
-        HOLDFAST_WEBHOOKS=f"hook=http://me:{quote(HOOK_PASSWORD, safe='')}@{nobody}/{HOOK_PATH}",
+        HOLDFAST_WEBHOOKS=f"hook=http://me:{quote(HOOK_PASSWORD, safe='')}@{closed}/{HOOK_PATH}",
         HOLDFAST_AUDIT=str(AUDIT),
-        HOLDFAST_REPLICATION_TARGETS=f"backup=http://REMOTEKEY:{REMOTE_SECRET}@{nobody}",
-    )
-    try:
-        world.up()
+        HOLDFAST_REPLICATION_TARGETS=f"backup=http://REMOTEKEY:{REMOTE_SECRET}@{closed}",
+    ) as world:
         yield world
-    finally:
-        world.down()
-        shutil.rmtree(AUDIT.parent)
+    shutil.rmtree(AUDIT.parent)
 
 
-def holdfast(world: DevCluster, *words: str, cwd: Path | None = None) -> SimpleNamespace:
-    environ = {
-        **{k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")},
-        "HOLDFAST_ENDPOINT": world.s3_url(1),
-        "HOLDFAST_ROOT_USER": CREDENTIALS.user,
-        "HOLDFAST_ROOT_PASSWORD": CREDENTIALS.password,
-    }
-    out, err, code = io.StringIO(), io.StringIO(), 0
-    with (
-        mock.patch.dict(os.environ, environ, clear=True),
-        mock.patch.object(sys, "argv", ["holdfast", *words]),
-        contextlib.chdir(cwd or "."),
-        contextlib.redirect_stdout(out),
-        contextlib.redirect_stderr(err),
-    ):
-        try:
-            main()
-        except SystemExit as end:
-            code = int(end.code or 0)
-    return SimpleNamespace(returncode=code, stdout=out.getvalue(), stderr=err.getvalue())
+@pytest.fixture(autouse=True)
+def in_tmp_path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.chdir(tmp_path)
 
 
-def test_a_report_has_every_node_and_no_secret(world: DevCluster, tmp_path: Path) -> None:
-    assert holdfast(world, "user", "add", "reporter").returncode == 0
-    key = json.loads(holdfast(world, "key", "create", "reporter", "--json").stdout)
+def test_support_report_has_every_node_and_no_secret(world: DevCluster, tmp_path: Path) -> None:
+    assert world.run("user", "add", "reporter").returncode == 0
+    key = json.loads(world.run("key", "create", "reporter", "--json").stdout)
     client = world.client(1)
     client.create_bucket(Bucket="reported")
     client.put_bucket_notification_configuration(
@@ -94,7 +65,7 @@ def test_a_report_has_every_node_and_no_secret(world: DevCluster, tmp_path: Path
     with pytest.raises(ClientError):
         client.get_object(Bucket="reported", Key="missing")
 
-    done = holdfast(world, "support", "report.tar.gz", cwd=tmp_path)
+    done = world.run("support", "report.tar.gz")
     assert done.returncode == 0, done.stderr
     path = tmp_path / "report.tar.gz"
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
@@ -159,7 +130,7 @@ Expiration = {Days = 30}
 SECRET = "a-secret-of-zoe-with-40-characters-in-it"
 
 
-def test_a_file_makes_users_and_buckets_once_and_comes_out_again(
+def test_config_apply_is_idempotent_and_export_round_trips(
     world: DevCluster, tmp_path: Path
 ) -> None:
     (tmp_path / "zoe.secret").write_bytes(SECRET.encode("utf-16"))
@@ -167,84 +138,72 @@ def test_a_file_makes_users_and_buckets_once_and_comes_out_again(
     file.write_bytes(WANTED.replace("\n", "\r\n").encode("utf-8-sig"))
 
     def apply(*options: str, name: str = "cluster.toml") -> str:
-        done = holdfast(world, "config", "apply", *options, name, cwd=tmp_path)
+        done = world.run("config", "apply", *options, name)
         assert done.returncode == 0, done.stderr
         return done.stdout
 
     plan = apply("--dry-run").splitlines()
-    assert "make user zoe" in plan and "set lifecycle of bucket photos" in plan
+    assert "create user zoe" in plan and "set lifecycle of bucket photos" in plan
     assert SECRET not in "".join(plan)
     assert apply("--dry-run").splitlines() == plan  # the dry run changed nothing
     assert apply().splitlines() == plan[:-1]
-    assert apply() == "Everything is so already.\n"
+    assert apply() == "No changes are needed.\n"
 
-    photos = boto3.client(
-        "s3",
-        endpoint_url=world.s3_url(2),
-        aws_access_key_id="ZOESACCESSKEY",
-        aws_secret_access_key=SECRET,
-        region_name="us-east-1",
-    )
+    photos = connect(world.s3_url(2), ("ZOESACCESSKEY", SECRET))
     photos.put_object(Bucket="photos", Key="k", Body=b"x")
     assert photos.get_object(Bucket="photos", Key="k")["ServerSideEncryption"] == "AES256"
 
-    bare = holdfast(world, "config", "export").stdout
+    bare = world.run("config", "export").stdout
     assert "ZOESACCESSKEY" in bare and SECRET not in bare and "built_in" not in bare
-    full = holdfast(world, "config", "export", "--with-keys").stdout
+    full = world.run("config", "export", "--with-keys").stdout
     assert SECRET in full
     for text in (bare, full):
         (tmp_path / "again.toml").write_text(text)
-        assert apply(name="again.toml") == "Everything is so already.\n"
+        assert apply(name="again.toml") == "No changes are needed.\n"
 
     (tmp_path / "less.toml").write_text(
         "[users.zoe]\npolicies = []\n[buckets.photos]\ncors = {}\nquota = 0"
     )
     assert apply(name="less.toml").splitlines() == [
-        "take the policy readonly from zoe",
-        "take the policy uploads from zoe",
+        "detach policy readonly from zoe",
+        "detach policy uploads from zoe",
         "remove cors of bucket photos",
         "set quota of bucket photos",
     ]
-    assert "CORSRule" not in holdfast(world, "config", "export").stdout
+    assert "CORSRule" not in world.run("config", "export").stdout
 
 
-def test_what_is_wrong_with_a_file_is_said_before_anything_changes(
+def test_invalid_config_file_is_rejected_before_any_change(
     world: DevCluster, tmp_path: Path
 ) -> None:
-    for text, said in (
-        ("[users.nobody.keys]", "users.nobody"),
-        ("[users.nobody]\nkeys = [{id = 'NOSECRETKEY'}]", "no secret for it"),
-        ("", "it is empty"),
+    for text, message in (
+        ("[users.invalid.keys]", "users.invalid"),
+        ("[users.invalid]\nkeys = [{id = 'NOSECRETKEY'}]", "no secret for it"),
+        ("", "is empty"),
         ("[bucket.photos]", "did you mean buckets?"),
         ("[buckets.photos]\nlifecylce = {}", "did you mean lifecycle?"),
-        ("[buckets.photos]\nquota = 'much'", "is no size"),
+        ("[buckets.photos]\nquota = 'much'", "not a size"),
     ):
         (tmp_path / "wrong.toml").write_text(text)
-        done = holdfast(world, "config", "apply", "wrong.toml", cwd=tmp_path)
-        assert done.returncode == 2 and said in done.stderr, done.stderr
-    assert "nobody" not in holdfast(world, "user", "list").stdout
+        done = world.run("config", "apply", "wrong.toml")
+        assert done.returncode == 2 and message in done.stderr, done.stderr
+    assert "invalid" not in world.run("user", "list").stdout
 
 
-def test_the_audit_log_says_who_did_what_by_every_door(world: DevCluster) -> None:
+def test_audit_log_records_s3_iam_and_admin_requests(world: DevCluster) -> None:
     client = world.client(1)
     client.create_bucket(Bucket="audited")
     client.put_object(Bucket="audited", Key="a key/ü", Body=b"12345")
-    iam = boto3.client(
-        "iam",
-        endpoint_url=world.s3_url(2),
-        aws_access_key_id=CREDENTIALS.user,
-        aws_secret_access_key=CREDENTIALS.password,
-        region_name="us-east-1",
-    )
+    iam = connect(world.s3_url(2), (CREDENTIALS.user, CREDENTIALS.password), "iam")
     iam.create_user(UserName="watched")
     secret = iam.create_access_key(UserName="watched")["AccessKey"]["SecretAccessKey"]
-    assert holdfast(world, "user", "remove", "watched").returncode == 0
+    assert world.run("user", "remove", "watched").returncode == 0
     url = client.generate_presigned_url("get_object", {"Bucket": "audited", "Key": "a key/ü"})
     signature = url.partition("Signature=")[2].partition("&")[0]
-    with urllib.request.urlopen(url) as answer:
-        assert answer.read() == b"12345"
+    with urllib.request.urlopen(url) as response:
+        assert response.read() == b"12345"
     with pytest.raises(urllib.error.HTTPError):
-        urllib.request.urlopen(url.replace(CREDENTIALS.user, "SOMEBODYELSE"))
+        urllib.request.urlopen(url.replace(CREDENTIALS.user, "UNKNOWNKEY"))
 
     wanted = {
         ("s3:CreateBucket", "/audited", 200),
@@ -270,22 +229,22 @@ def test_the_audit_log_says_who_did_what_by_every_door(world: DevCluster) -> Non
     assert put["client"] == "127.0.0.1" and put["received_bytes"] >= 5 and put["seconds"] > 0
     assert lines["iam:CreateAccessKey", "/", 200]["on"] == {"UserName": "watched"}
     refused = lines["s3:GetObject", "/audited/a%20key/%C3%BC", 403]
-    assert refused["claimed"] and refused["key"] == "SOMEBODYELSE" and "who" not in refused
+    assert refused["claimed"] and refused["key"] == "UNKNOWNKEY" and "who" not in refused
     assert refused["error"] == "InvalidAccessKeyId"
     assert not [each for each in lines if each[1].startswith(("/health", "/metrics"))]
     for hidden in (secret, signature, CREDENTIALS.password, CREDENTIALS.cluster_secret):
         assert hidden not in text
 
 
-def test_a_report_names_the_node_that_is_gone(world: DevCluster, tmp_path: Path) -> None:
+def test_support_report_names_an_offline_node(world: DevCluster, tmp_path: Path) -> None:
     """Must run last, because it does not restart the node."""
     world.kill(2)
-    done = holdfast(world, "support", "report.tar.gz", cwd=tmp_path)
-    gone = world.members[1].environment["HOLDFAST_NODE"]
+    done = world.run("support", "report.tar.gz")
+    gone = world.name(2)
     assert done.returncode == 1 and f"{gone} is missing: " in done.stderr
     with tarfile.open(tmp_path / "report.tar.gz") as archive:
         names = {each.name.partition("/")[2] for each in archive}
     assert "problems.json" in names
     assert {name.partition("/")[0] for name in names if "/" in name} == {
-        world.members[0].environment["HOLDFAST_NODE"].replace(":", "-")
+        world.name(1).replace(":", "-")
     }

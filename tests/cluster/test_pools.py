@@ -22,12 +22,8 @@ OLD = {"HOLDFAST_FEATURE_LEVEL": "1"}
 
 @pytest.fixture
 def world() -> Iterator[DevCluster]:
-    world = DevCluster(nodes=3, drives=2, pools=2, **OLD)
-    try:
-        world.up()
+    with DevCluster(nodes=3, drives=2, pools=2, **OLD) as world:
         yield world
-    finally:
-        world.down()
 
 
 def roll(world: DevCluster, nodes: range) -> None:
@@ -49,13 +45,11 @@ def formats(world: DevCluster, nodes: range) -> set[int]:
     }
 
 
-def test_a_cluster_changes_its_program_and_all_of_its_nodes_under_load(
-    world: DevCluster, tmp_path: Path
-) -> None:
+def test_upgrade_expand_drain_and_remove_under_load(world: DevCluster, tmp_path: Path) -> None:
     old, new = world.pool(1), world.pool(2)
     world.client(1).create_bucket(Bucket="ledger")
     first = Ledger(world, tmp_path / "first", *old)
-    writing = first.write()
+    first.start("--failover")
     # Upgrade node by node, downgrade one node, and upgrade again.
     world.settings = {}
     roll(world, old)
@@ -72,28 +66,25 @@ def test_a_cluster_changes_its_program_and_all_of_its_nodes_under_load(
     world.until(lambda: not pools(world, 4)["change"], "objects to have moved", 300)
     assert [pool["state"] for pool in pools(world, 4)["pools"]] == ["active", "active"]
     assert formats(world, range(1, 7)) == {2}
-    result = json.loads(writing.communicate("stop\n", timeout=60)[0])
-    assert result["wrong"] == [] and result["ok"]["put"] > 100
+    result = first.stop()
+    assert result["ok"]["put"] > 100
     # Move all objects to the new nodes while clients use them.
     second = Ledger(world, tmp_path / "second", *new)
-    second.common += ["--prefix", "more/"]
-    writing = second.write()
+    second.start("--failover")
     world.command("pool", "drain", "1", "--force")  # all drives are on one disk
     world.until(lambda: not pools(world, 4)["change"], "the old nodes to be empty", 300)
     for node in old[1:]:
         world.stop(node)
     world.command("pool", "remove", "1", node=4)
     world.stop(1)
-    result = json.loads(writing.communicate("stop\n", timeout=60)[0])
-    assert result["wrong"] == [] and result["ok"]["put"] > 100
+    result = second.stop()
+    assert result["ok"]["put"] > 100
     for ledger in (first, second):
-        ledger.common[1] = second.common[1]
-        found = ledger.verify()
-        assert found["wrong"] == [] and found["failed"] == 0 and found["keys"] > 10
+        ledger.verify(*new)
     print(json.dumps({"failed": result["failed"], "p99_ms": result["p99_ms"]}))
 
 
-def test_a_dead_node_is_replaced_by_one_of_another_name(world: DevCluster) -> None:
+def test_failed_node_is_replaced_by_one_with_another_name(world: DevCluster) -> None:
     client = world.client(1)
     client.create_bucket(Bucket="kept")
     bodies = {f"key{number}": os.urandom(1000) for number in range(30)}
@@ -112,32 +103,16 @@ def test_a_dead_node_is_replaced_by_one_of_another_name(world: DevCluster) -> No
         assert world.stop(node) == 0
         world.start(node)
         world.wait_ready(1, 2, what="ready")
-    world.until(lambda: _replaced(world, names[2], names[3]), "the new node to be taken in")
+
+    def repeat(*words: str) -> None:
+        world.until(lambda: world.run(*words).returncode == 0, " ".join(words))
+
+    # Refused for some seconds, during which the old node might still be running.
+    repeat("node", "replace", names[2], names[3])
     for drive in (1, 2):
-        world.until(lambda d=drive: _accepted(world, names[3], d), "its drives to be taken in")  # type: ignore[misc]
+        repeat("drive", "accept", f"{names[3]}{world.drive(4, drive)}")
     world.wait_ready(1, 2, 4)
-    world.until(lambda: _whole(world), "every object to be whole", 200)
+    world.wait_repaired(200)
     world.stop(1)
     for key, body in bodies.items():
         assert world.client(4).get_object(Bucket="kept", Key=key)["Body"].read() == body
-
-
-def _replaced(world: DevCluster, old: str, new: str) -> bool:
-    """The command is refused for some seconds, during which the old node might still be running."""
-    return _done(world, "node", "replace", old, new)
-
-
-def _accepted(world: DevCluster, node: str, drive: int) -> bool:
-    return _done(world, "drive", "accept", f"{node}{world.drive(4, drive)}")
-
-
-def _whole(world: DevCluster) -> bool:
-    return _done(world, "heal", "--census")
-
-
-def _done(world: DevCluster, *words: str) -> bool:
-    try:
-        world.command(*words)
-    except AssertionError:
-        return False
-    return True

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from chaos.cluster import REPAIR_S, START_S, Cluster, finish
+from chaos.environments import NODES
 from chaos.observer import OPEN, wait_for
-from chaos.world import NODES
 
 from .report import REPORT
 
@@ -39,7 +39,7 @@ def one_round(cluster: Cluster, rng: random.Random, journal: str, count: int) ->
     returned = time.monotonic()
     for node in rng.sample(victims, count):
         world.poweron(node)
-    ready_s = wait_for("all nodes take writes", cluster.ready, START_S, since=returned)
+    ready_s = wait_for("all nodes accept writes", cluster.ready, START_S, since=returned)
     cluster.wait_for_writes(list(NODES))
     figures = finish(writer, stop_line="stop")
     acknowledged = sum(figures["ok"].get(kind, 0) for kind in ("put", "delete"))
@@ -47,66 +47,66 @@ def one_round(cluster: Cluster, rng: random.Random, journal: str, count: int) ->
     ends = [end for _, end, _, ok in figures["operations"] if ok]
     assert min(ends) < cut and max(ends) > returned, "it took writes before and again after"
     cluster.verify(list(NODES), journal)
-    whole_s = wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
+    repaired_s = wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
     return {
         "victims": victims,
         "acknowledged": acknowledged,
         "failed": figures["failed"],
         "off_s": round(returned - cut, 2),
         "ready_s": round(ready_s, 2),
-        "whole_s": round(whole_s, 2),
+        "repaired_s": round(repaired_s, 2),
     }
 
 
 @pytest.mark.parametrize(
     "rounds", [3, pytest.param(20, marks=[pytest.mark.full, pytest.mark.timeout(3600)])]
 )
-def test_rounds_of_power_failures_lose_nothing_acknowledged(whole: Cluster, rounds: int) -> None:
+def test_rounds_of_power_failures_lose_nothing_acknowledged(cluster: Cluster, rounds: int) -> None:
     chosen = seed()
     print(f"\nPOWER_SEED={chosen}")
     rng = random.Random(chosen)
     done: list[dict[str, Any]] = []
     REPORT.details[f"rounds {rounds}"] = {"seed": chosen, "rounds": done}
     for number in range(rounds):
-        done.append(one_round(whole, rng, f"r{rounds}-{number}", (1, 2, 4)[number % 3]))
+        done.append(one_round(cluster, rng, f"r{rounds}-{number}", (1, 2, 4)[number % 3]))
         print(number, done[-1])
     for number in range(rounds):  # later rounds must not lose earlier writes
-        whole.verify(list(NODES), f"r{rounds}-{number}")
+        cluster.verify(list(NODES), f"r{rounds}-{number}")
     name = f"6 rounds {rounds}"
     total = sum(each["acknowledged"] for each in done)
     REPORT.figure(name, f"acknowledged writes lost (of {total})", 0, unit="", limit=0)
     REPORT.figure(name, "slowest return to writes", max(each["ready_s"] for each in done))
-    REPORT.figure(name, "slowest way to 16 shards each", max(each["whole_s"] for each in done))
+    REPORT.figure(name, "slowest repair to 16 shards", max(each["repaired_s"] for each in done))
 
 
-def test_two_nodes_at_the_same_moment_under_load(whole: Cluster) -> None:
+def test_two_nodes_lose_power_simultaneously_under_load(cluster: Cluster) -> None:
     """Committed objects stay readable. Writes are refused without hanging, and resume automatically."""
-    world, survivors = whole.world, [1, 2]
+    world, survivors = cluster.world, [1, 2]
     before = ["--seconds", "3", "--rate", "60", "--conns", "4"]
-    assert whole.ledger("write", [1, 2, 3, 4], "settled", *before)["failed"] == 0
-    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
-    writer = whole.start_ledger("write", survivors, "pair", *LOAD)
-    whole.wait_for_writes(survivors)
+    assert cluster.ledger("write", [1, 2, 3, 4], "committed", *before)["failed"] == 0
+    wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)
+    writer = cluster.start_ledger("write", survivors, "pair", *LOAD)
+    cluster.wait_for_writes(survivors)
     cut = world.poweroff(3, 4)
-    whole.verify(survivors, "settled")  # starts immediately after the cut
-    REPORT.figure("6 pair", "all settled keys read, begun at the cut", time.monotonic() - cut)
+    cluster.verify(survivors, "committed")  # starts immediately after the cut
+    REPORT.figure("6 pair", "all committed keys read, begun at the cut", time.monotonic() - cut)
     for peer in (3, 4):
-        opened = lambda peer=peer: whole.breakers_everywhere(peer, OPEN)  # noqa: E731
+        opened = lambda peer=peer: cluster.breakers_everywhere(peer, OPEN)  # noqa: E731
         wait_for(f"breakers of node {peer} are open", opened, 8, since=cut)
     begun = time.monotonic()
-    assert whole.put(1, "refused-by-two", 1) == 503
+    assert cluster.put(1, "refused-by-two", 1) == 503
     assert time.monotonic() - begun < 2
-    whole.verify(survivors, "settled")
+    cluster.verify(survivors, "committed")
     returned = time.monotonic()
     world.poweron(3)
     world.poweron(4)
-    wait_for("all nodes take writes", whole.ready, START_S, since=returned)
-    whole.wait_for_writes(survivors)
+    wait_for("all nodes accept writes", cluster.ready, START_S, since=returned)
+    cluster.wait_for_writes(survivors)
     figures = finish(writer, stop_line="stop")
     stall_s = max(end - start for start, end, _, _ in figures["operations"])
     REPORT.figure("6 pair", "longest request at the survivors", stall_s, limit=15)
     refused = [op for op in figures["failures"] if not op["why"].startswith("503")]
     assert figures["wrong"] == [] and not refused, refused
     assert stall_s <= 15
-    whole.verify(list(NODES), "pair")
-    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
+    cluster.verify(list(NODES), "pair")
+    wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)

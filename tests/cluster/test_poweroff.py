@@ -14,9 +14,9 @@ from functools import partial
 import pytest
 
 from chaos.cluster import REPAIR_S, START_S, Cluster, finish
+from chaos.environments import NODES
 from chaos.ledger import longest_gap, value
 from chaos.observer import CLOSED, OPEN, wait_for
-from chaos.world import NODES
 
 from .report import REPORT
 
@@ -31,19 +31,19 @@ FULL_MB = 3174  # 3.1 GB
 class Sampler:
     """Repeats requests during a fault, each in its own thread, and records errors and the slowest response."""
 
-    def __init__(self, questions: list[Callable[[], None]], seconds: float) -> None:
+    def __init__(self, requests: list[Callable[[], None]], seconds: float) -> None:
         self.slowest_s, self.count, self.errors = 0.0, 0, list[str]()
         self.mutex = threading.Lock()
         self.end = time.monotonic() + seconds
-        self.threads = [threading.Thread(target=self._ask, args=(q,)) for q in questions]
+        self.threads = [threading.Thread(target=self._repeat, args=(q,)) for q in requests]
         for thread in self.threads:
             thread.start()
 
-    def _ask(self, question: Callable[[], None]) -> None:
+    def _repeat(self, request: Callable[[], None]) -> None:
         while time.monotonic() < self.end:
             begun, error = time.monotonic(), None
             try:
-                question()
+                request()
             except (OSError, AssertionError) as caught:
                 error = f"{begun:.3f}: {caught}"
             with self.mutex:
@@ -57,11 +57,11 @@ class Sampler:
             thread.join()
 
 
-def test_1_idle_cluster_console_answers_and_breakers_open(whole: Cluster) -> None:
-    survivors, observer = [1, 2, 3], whole.observer
+def test_1_idle_cluster_console_responds_and_breakers_open(cluster: Cluster) -> None:
+    survivors, observer = [1, 2, 3], cluster.observer
     for node in survivors:
         observer.api(node, "/api/cluster")  # the session must survive the cut
-    cut = whole.world.poweroff(4)
+    cut = cluster.world.poweroff(4)
 
     def page(node: int) -> None:
         assert observer.console(node, "GET", "/login", timeout_s=10).status == 200
@@ -72,7 +72,7 @@ def test_1_idle_cluster_console_answers_and_breakers_open(whole: Cluster) -> Non
     def login(node: int) -> None:
         observer.login(node, 10)
 
-    pages = Sampler([partial(ask, n) for n in survivors for ask in (page, status)], 10)
+    pages = Sampler([partial(get, n) for n in survivors for get in (page, status)], 10)
     logins = Sampler([partial(login, n) for n in survivors], 10)
     opened: dict[tuple[int, str], float] = {}
     known = {n: set(observer.breakers(n, 4)) for n in survivors}
@@ -89,7 +89,7 @@ def test_1_idle_cluster_console_answers_and_breakers_open(whole: Cluster) -> Non
     assert set(opened) == wanted, f"still not open: {sorted(wanted - set(opened))}"
     last = REPORT.figure("1 idle", "last breaker open after", max(opened.values()), limit=8, aim=3)
     page_s = REPORT.figure(
-        "1 idle", f"slowest console answer of {pages.count}", pages.slowest_s, limit=5, aim=1
+        "1 idle", f"slowest console response of {pages.count}", pages.slowest_s, limit=5, aim=1
     )
     login_s = REPORT.figure(
         "1 idle", f"slowest login of {logins.count}", logins.slowest_s, limit=5, aim=1
@@ -110,16 +110,16 @@ UPLOADS = [
 
 @pytest.mark.parametrize(("size_mb", "how"), UPLOADS)
 def test_2_upload_through_a_survivor_completes(
-    whole: Cluster, size_mb: int, how: list[str]
+    cluster: Cluster, size_mb: int, how: list[str]
 ) -> None:
     name = f"2 {'streamed' if how else 'multipart'}"
-    address = "{}:{}".format(*whole.world.s3(1))
+    address = "{}:{}".format(*cluster.world.s3(1))
     common = ["--endpoint", address, "--size-mb", str(size_mb), "--key", f"big-{size_mb}"]
-    process = whole.program("upload", "put", *common, *how)
+    process = cluster.program("upload", "put", *common, *how)
     assert process.stdout is not None
     mark = process.stdout.readline()
     assert mark.startswith("mark 45"), mark
-    cut = whole.world.poweroff(4)
+    cut = cluster.world.poweroff(4)
     figures = finish(process, 1200)
     REPORT.details[f"upload {size_mb} {how}"] = figures | {"cut": cut}
     assert figures["failure"] is None, figures
@@ -130,57 +130,59 @@ def test_2_upload_through_a_survivor_completes(
     REPORT.figure(name, "finished after the cut in", figures["end"] - cut)
     assert gap_s <= 15
     for node in (1, 3):
-        reader = "{}:{}".format(*whole.world.s3(node))
-        back = finish(whole.program("upload", "verify", *common, "--endpoint", reader), 1200)
+        reader = "{}:{}".format(*cluster.world.s3(node))
+        back = finish(cluster.program("upload", "verify", *common, "--endpoint", reader), 1200)
         assert back == {"failure": None, "mib": size_mb, "wrong_mib": 0}
 
 
 # -- 3. the node returns
 
 
-def test_3_node_returns_is_repaired_and_another_may_go(whole: Cluster) -> None:
-    world, observer = whole.world, whole.observer
+def test_3_returned_node_is_repaired_and_another_may_fail(cluster: Cluster) -> None:
+    world, observer = cluster.world, cluster.observer
     before = ["--seconds", "3", "--rate", "60", "--conns", "4"]
-    assert whole.ledger("write", [1, 2, 3, 4], "before", *before)["failed"] == 0
+    assert cluster.ledger("write", [1, 2, 3, 4], "before", *before)["failed"] == 0
     world.poweroff(4)
-    wait_for("breakers of node 4 are open", partial(whole.breakers_everywhere, 4, OPEN), 20)
+    wait_for("breakers of node 4 are open", partial(cluster.breakers_everywhere, 4, OPEN), 20)
     missed = ["--seconds", "5", "--rate", "60", "--conns", "4"]
-    figures = whole.ledger("write", [1, 2, 3], "missed", *missed)
+    figures = cluster.ledger("write", [1, 2, 3], "missed", *missed)
     assert figures["failed"] == 0, figures["failures"]
 
     returned = time.monotonic()
     world.poweron(4)
-    closed = partial(whole.breakers_everywhere, 4, CLOSED)
+    closed = partial(cluster.breakers_everywhere, 4, CLOSED)
     closed_s = wait_for("breakers of node 4 are closed", closed, 60, since=returned)
     REPORT.figure("3 return", "breakers closed after power-on", closed_s, limit=30, aim=None)
-    ready_s = wait_for("node 4 takes writes", partial(observer.healthy, 4), 60, since=returned)
-    REPORT.figure("3 return", "node 4 takes writes after power-on", ready_s, limit=30, aim=None)
+    ready_s = wait_for("node 4 accepts writes", partial(observer.healthy, 4), 60, since=returned)
+    REPORT.figure("3 return", "node 4 accepts writes after power-on", ready_s, limit=30, aim=None)
     assert closed_s <= 30 and ready_s <= 30
 
-    assert whole.put(4, "through4", 1) == 200
-    assert whole.get(4, "through4") == (200, value("through4", 1, 4096))
-    whole.verify([4], "missed")
+    assert cluster.put(4, "through4", 1) == 200
+    assert cluster.get(4, "through4") == (200, value("through4", 1, 4096))
+    cluster.verify([4], "missed")
 
-    there = whole.fully_redundant
-    whole_s = wait_for("every object has its 16 shards", there, REPAIR_S, 0.5, since=returned)
-    REPORT.figure("3 return", "every shard in place after power-on", whole_s)
-    wait_for("the repair queues are empty", whole.repaired, 30, step_s=0.5)
+    redundant = cluster.fully_redundant
+    repaired_s = wait_for(
+        "every object has its 16 shards", redundant, REPAIR_S, 0.5, since=returned
+    )
+    REPORT.figure("3 return", "every shard in place after power-on", repaired_s)
+    wait_for("the repair queues are empty", cluster.repaired, 30, step_s=0.5)
 
     world.poweroff(3)
-    whole.verify([1, 2, 4], "before")
-    whole.verify([1, 2, 4], "missed")
-    assert whole.get(1, "through4") == (200, value("through4", 1, 4096))
+    cluster.verify([1, 2, 4], "before")
+    cluster.verify([1, 2, 4], "missed")
+    assert cluster.get(1, "through4") == (200, value("through4", 1, 4096))
 
 
 # -- 4. small requests during a power cut, then two nodes off
 
 
-def test_4_small_requests_go_on_and_two_nodes_off_refuse_writes(whole: Cluster) -> None:
-    world = whole.world
+def test_4_small_requests_continue_and_two_nodes_off_refuse_writes(cluster: Cluster) -> None:
+    world = cluster.world
     survivors = [1, 2, 3]
     load = ["--seconds", "60", "--rate", "120", "--conns", "16"]
-    writer = whole.start_ledger("write", survivors, "through", *load)
-    whole.wait_for_writes(survivors, 150)
+    writer = cluster.start_ledger("write", survivors, "through", *load)
+    cluster.wait_for_writes(survivors, 150)
     cut = world.poweroff(4)
     time.sleep(10)  # the outage
     figures = finish(writer, stop_line="stop")
@@ -200,55 +202,55 @@ def test_4_small_requests_go_on_and_two_nodes_off_refuse_writes(whole: Cluster) 
     assert figures["failed"] == 0, figures["failures"]
     assert figures["wrong"] == []
     assert stall_s <= 15
-    whole.verify(survivors, "through")
+    cluster.verify(survivors, "through")
 
-    two_nodes_off(whole)
+    two_nodes_off(cluster)
 
 
-def two_nodes_off(whole: Cluster) -> None:
+def two_nodes_off(cluster: Cluster) -> None:
     """With node 4 already off, cuts and restores the power of node 3."""
-    world = whole.world
+    world = cluster.world
     time.sleep(2)  # commit notifications are synced within 1 s, so no write stays in doubt
     second_cut = world.poweroff(3)
     begun = time.monotonic()
-    assert whole.put(1, "at-the-cut", 1) != 200  # may block until the timeout
+    assert cluster.put(1, "at-the-cut", 1) != 200  # may block until the timeout
     REPORT.figure(
         "4 two off", "a write at the very cut is refused after", time.monotonic() - begun, limit=15
     )
     assert time.monotonic() - begun <= 15
-    opened = partial(whole.breakers_everywhere, 3, OPEN)
+    opened = partial(cluster.breakers_everywhere, 3, OPEN)
     wait_for("breakers of node 3 are open", opened, 8, since=second_cut)
     slowest_s = 0.0
     for n in range(6):
         begun = time.monotonic()
-        assert whole.put(1 + n % 2, f"refused{n}", 1) == 503
+        assert cluster.put(1 + n % 2, f"refused{n}", 1) == 503
         slowest_s = max(slowest_s, time.monotonic() - begun)
     REPORT.figure("4 two off", "slowest refusal of a write (503)", slowest_s, limit=2, aim=0.1)
     assert slowest_s <= 2
-    whole.verify([1, 2], "through")  # reads continue
+    cluster.verify([1, 2], "through")  # reads continue
 
     returned = time.monotonic()
     world.poweron(3)
     attempt = iter(range(1, 10_000))
     resumed_s = wait_for(
         "writes are taken again",
-        lambda: whole.put(1, f"resumed{next(attempt)}", 1) == 200,
+        lambda: cluster.put(1, f"resumed{next(attempt)}", 1) == 200,
         60,
         since=returned,
     )
     REPORT.figure("4 two off", "writes resume after power-on", resumed_s, limit=30)
     assert resumed_s <= 30
-    whole.verify([1, 2, 3], "through")
+    cluster.verify([1, 2, 3], "through")
 
 
 # -- 5. all nodes simultaneously, under load
 
 
-def test_5_all_nodes_off_at_once_lose_nothing_acknowledged(whole: Cluster) -> None:
-    world = whole.world
+def test_5_all_nodes_off_lose_nothing_acknowledged(cluster: Cluster) -> None:
+    world = cluster.world
     load = ["--seconds", "60", "--rate", "120", "--conns", "16", "--timeout", "8"]
-    writer = whole.start_ledger("write", list(NODES), "blackout", *load)
-    whole.wait_for_writes(list(NODES), 250)
+    writer = cluster.start_ledger("write", list(NODES), "blackout", *load)
+    cluster.wait_for_writes(list(NODES), 250)
     world.poweroff(*NODES)
     time.sleep(2)  # the outage
     figures = finish(writer, stop_line="stop")
@@ -257,9 +259,9 @@ def test_5_all_nodes_off_at_once_lose_nothing_acknowledged(whole: Cluster) -> No
     returned = time.monotonic()
     for node in NODES:
         world.poweron(node)
-    ready_s = wait_for("all nodes take writes", whole.ready, START_S, since=returned)
-    REPORT.figure("5 blackout", "all nodes take writes after the first power-on", ready_s)
-    whole.verify(list(NODES), "blackout")
+    ready_s = wait_for("all nodes accept writes", cluster.ready, START_S, since=returned)
+    REPORT.figure("5 blackout", "all nodes accept writes after the first power-on", ready_s)
+    cluster.verify(list(NODES), "blackout")
     REPORT.figure(
         "5 blackout",
         f"acknowledged writes lost (of {acknowledged} operations)",
@@ -267,4 +269,4 @@ def test_5_all_nodes_off_at_once_lose_nothing_acknowledged(whole: Cluster) -> No
         unit="",
         limit=0,
     )
-    wait_for("the repair queues are empty", whole.repaired, REPAIR_S, step_s=0.5)
+    wait_for("the repair queues are empty", cluster.repaired, REPAIR_S, step_s=0.5)

@@ -18,11 +18,15 @@ from typing import Any
 
 import pytest
 from boto3.s3.transfer import TransferConfig
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
 from tests.contract import encryption_story, object_lock_story, versioning_story
 
-from .dev_cluster import DevCluster
+from .dev_cluster import CREDENTIALS, DevCluster
+from .snapshots import connect
 
 pytestmark = pytest.mark.timeout(300)
 KIB, MIB = 1024, 1024 * 1024
@@ -34,12 +38,8 @@ def content(size: int, seed: int = 0) -> bytes:
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[DevCluster]:
-    world = DevCluster(HOLDFAST_LIFECYCLE_DAY_S="5")
-    try:
-        world.up()
+    with DevCluster(HOLDFAST_LIFECYCLE_DAY_S="5") as world:
         yield world
-    finally:
-        world.down()
 
 
 @pytest.fixture
@@ -50,8 +50,8 @@ def bucket(world: DevCluster, request: pytest.FixtureRequest) -> str:
 
 
 def code(error: pytest.ExceptionInfo[ClientError]) -> tuple[int, str]:
-    answer: Any = error.value.response
-    return answer["ResponseMetadata"]["HTTPStatusCode"], answer["Error"]["Code"]
+    response: Any = error.value.response
+    return response["ResponseMetadata"]["HTTPStatusCode"], response["Error"]["Code"]
 
 
 # ---- common operations ----
@@ -100,7 +100,7 @@ def test_multipart_by_the_transfer_manager(world: DevCluster, bucket: str) -> No
     assert world.client(2).get_object(Bucket=bucket, Key="copy")["Body"].read() == data
 
 
-def test_multipart_by_hand_over_all_nodes(world: DevCluster, bucket: str) -> None:
+def test_multipart_calls_across_all_nodes(world: DevCluster, bucket: str) -> None:
     one, two = content(5 * MIB, 1), content(MIB + 7, 2)
     upload = world.client(1).create_multipart_upload(Bucket=bucket, Key="k", Metadata={"a": "b"})
     named = {"Bucket": bucket, "Key": "k", "UploadId": upload["UploadId"]}
@@ -157,13 +157,13 @@ def test_presigned(world: DevCluster, bucket: str) -> None:
         "put_object", Params=named, ExpiresIn=60
     )
     request = urllib.request.Request(put, data=b"by url", method="PUT")
-    with urllib.request.urlopen(request, timeout=30) as answer:
-        assert answer.status == 200
+    with urllib.request.urlopen(request, timeout=30) as response:
+        assert response.status == 200
     get = world.client(2, signature_version="s3v4").generate_presigned_url(
         "get_object", Params=named, ExpiresIn=60
     )
-    with urllib.request.urlopen(get, timeout=30) as answer:
-        assert answer.read() == b"by url"
+    with urllib.request.urlopen(get, timeout=30) as response:
+        assert response.read() == b"by url"
     with pytest.raises(urllib.error.HTTPError) as refused:
         urllib.request.urlopen(get.replace("X-Amz-Expires=60", "X-Amz-Expires=61"), timeout=30)
     assert refused.value.code == 403 and b"SignatureDoesNotMatch" in refused.value.read()
@@ -326,12 +326,6 @@ def raw(
     world: DevCluster, method: str, target: str, body: bytes = b"", **headers: str
 ) -> tuple[int, bytes]:
     """Sends a signed request with an arbitrary query, headers and body. Returns the status and the body."""
-    from botocore.auth import S3SigV4Auth
-    from botocore.awsrequest import AWSRequest
-    from botocore.credentials import Credentials
-
-    from .dev_cluster import CREDENTIALS
-
     request = AWSRequest(method, world.s3_url(1) + target, data=body, headers=dict(headers))
     signer = S3SigV4Auth(Credentials(CREDENTIALS.user, CREDENTIALS.password), "s3", "us-east-1")
     signer.add_auth(request)
@@ -339,8 +333,8 @@ def raw(
     connection = http.client.HTTPConnection(address.hostname or "", address.port, timeout=30)
     try:
         connection.request(method, target, body, dict(request.headers))
-        answer = connection.getresponse()
-        return answer.status, answer.read()
+        response = connection.getresponse()
+        return response.status, response.read()
     finally:
         connection.close()
 
@@ -373,12 +367,14 @@ def test_bad_requests(
         world.client(1).head_bucket(Bucket=name)
     except ClientError:
         world.client(1).create_bucket(Bucket=name)
-    got, answer = raw(world, method, target.format(b=name), body)
-    assert (got, error in answer) == (status, True), answer
-    assert b"Traceback" not in answer
+    got, response = raw(world, method, target.format(b=name), body)
+    assert (got, error in response) == (status, True), response
+    assert b"Traceback" not in response
 
 
-def test_bodies_that_are_not_what_they_say(world: DevCluster, bucket: str) -> None:
+def test_wrong_digests_and_credentials_leave_the_object_unchanged(
+    world: DevCluster, bucket: str
+) -> None:
     client = world.client(1)
     client.put_object(Bucket=bucket, Key="k", Body=b"there")
     for headers, want in (
@@ -386,21 +382,13 @@ def test_bodies_that_are_not_what_they_say(world: DevCluster, bucket: str) -> No
         ({"Content-MD5": "nonsense"}, b"InvalidDigest"),
         ({"x-amz-copy-source": "/nowhere-at-all/k"}, b"NoSuchBucket"),
     ):
-        status, answer = raw(world, "PUT", f"/{bucket}/k", b"new", **headers)
-        assert 400 <= status < 500 and want in answer, answer
+        status, response = raw(world, "PUT", f"/{bucket}/k", b"new", **headers)
+        assert 400 <= status < 500 and want in response, response
     for key, secret, want in (
         ("dev-root", "wrong-secret", "SignatureDoesNotMatch"),
-        ("nobody", "wrong-secret", "InvalidAccessKeyId"),
+        ("unknown", "wrong-secret", "InvalidAccessKeyId"),
     ):
-        import boto3
-
-        stranger = boto3.client(
-            "s3",
-            endpoint_url=world.s3_url(2),
-            aws_access_key_id=key,
-            aws_secret_access_key=secret,
-            region_name="us-east-1",
-        )
+        stranger = connect(world.s3_url(2), (key, secret))
         with pytest.raises(ClientError) as refused:
             stranger.put_object(Bucket=bucket, Key="k", Body=b"new")
         assert code(refused) == (403, want)
@@ -448,7 +436,7 @@ class Load:
         for thread in self._threads:
             thread.join(90)
 
-    def goes_on(self) -> None:
+    def wait_for_writes(self) -> None:
         """Waits until more writes have been acknowledged."""
         wanted = len(self.acknowledged) + 3 * len(self._threads)
         self.world.until(lambda: len(self.acknowledged) >= wanted, "more writes")
@@ -459,29 +447,13 @@ class Load:
             assert client.get_object(Bucket=self.bucket, Key=key)["Body"].read() == data, key
 
 
-def test_a_killed_node_costs_no_request_of_the_others_and_comes_back(
-    world: DevCluster, bucket: str
-) -> None:
-    with Load(world, bucket, (1, 2, 3), 20 * KIB) as load:
-        load.goes_on()
-        world.kill(4)
-        time.sleep(4)  # long enough for the node to be declared offline
-        world.start(4)
-        world.wait_ready(4)
-        world.wait_redundant()
-    print(f"killed node: {len(load.acknowledged)} writes, longest {load.longest_s:.2f} s")
-    assert not load.failures, load.failures[:5]
-    assert len(load.acknowledged) > 20
-    load.check(4)
-
-
-def test_a_frozen_node_costs_no_request_of_the_others(world: DevCluster, bucket: str) -> None:
+def test_frozen_node_fails_no_request_at_other_nodes(world: DevCluster, bucket: str) -> None:
     with Load(world, bucket, (1, 2, 3), 2 * MIB) as load:
-        load.goes_on()
+        load.wait_for_writes()
         world.signal(4, signal.SIGSTOP)
         time.sleep(6)  # longer than the keepalive timeout
         world.signal(4, signal.SIGCONT)
-        load.goes_on()
+        load.wait_for_writes()
     print(f"frozen node: {len(load.acknowledged)} writes, longest {load.longest_s:.2f} s")
     assert not load.failures, load.failures[:5]
     load.check(1)
@@ -490,7 +462,7 @@ def test_a_frozen_node_costs_no_request_of_the_others(world: DevCluster, bucket:
     load.check(4)
 
 
-def test_a_node_that_is_stopped_says_goodbye_in_time(world: DevCluster, bucket: str) -> None:
+def test_stopped_node_exits_cleanly_and_reads_later_writes(world: DevCluster, bucket: str) -> None:
     world.client(3).put_object(Bucket=bucket, Key="k", Body=b"v")
     assert world.stop(3) == 0
     world.client(1).put_object(Bucket=bucket, Key="k", Body=b"w")

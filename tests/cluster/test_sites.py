@@ -12,10 +12,10 @@ from functools import partial
 import pytest
 
 from chaos.cluster import REPAIR_S, Cluster, finish
+from chaos.environments import LAB_NAME, NODES, LabEnvironment
 from chaos.lab import missing_requirement
 from chaos.ledger import value
 from chaos.observer import OPEN, wait_for
-from chaos.world import LAB_NAME, NODES, LabEnvironment
 
 from .conftest import started
 from .report import REPORT
@@ -24,11 +24,11 @@ SITES = {1: "bonn", 2: "bonn", 3: "kiel", 4: "ulm"}
 ONE_WAY_MS = 20.0  # on each remote node's link, so kiel and ulm are 80 ms apart
 LOAD = ["--seconds", "60", "--rate", "60", "--conns", "12"]
 
-pytestmark = [pytest.mark.lab, pytest.mark.full, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.lab, pytest.mark.exclusive, pytest.mark.full, pytest.mark.timeout(600)]
 
 
 @pytest.fixture(scope="module")
-def built(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def module_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     if reason := missing_requirement():
         pytest.skip(reason)
     world = LabEnvironment(f"{LAB_NAME}s", sites=SITES)
@@ -39,10 +39,10 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-def test_a_far_site_goes_dark_and_nobody_waits_for_it(whole: Cluster) -> None:
-    writer = whole.start_ledger("write", [1, 2, 3], "far", *LOAD)
-    whole.wait_for_writes([1, 2, 3])
-    cut = whole.world.poweroff(4)
+def test_loss_of_a_remote_site_fails_no_request(cluster: Cluster) -> None:
+    writer = cluster.start_ledger("write", [1, 2, 3], "far", *LOAD)
+    cluster.wait_for_writes([1, 2, 3])
+    cut = cluster.world.poweroff(4)
     time.sleep(8)  # the outage
     figures = finish(writer, stop_line="stop")
     operations = figures.pop("operations")
@@ -53,25 +53,25 @@ def test_a_far_site_goes_dark_and_nobody_waits_for_it(whole: Cluster) -> None:
     REPORT.figure("sites: far", "longest stall of one request", stall_s, limit=15, aim=2)
     assert figures["failed"] == 0 and figures["wrong"] == [], figures
     assert stall_s <= 15
-    whole.verify([1, 2, 3], "far")
+    cluster.verify([1, 2, 3], "far")
 
 
-def test_the_largest_site_goes_dark_and_all_stays_readable(whole: Cluster) -> None:
-    assert whole.ledger("write", list(NODES), "large", "--seconds", "5", *LOAD[2:])["failed"] == 0
+def test_loss_of_the_largest_site_leaves_everything_readable(cluster: Cluster) -> None:
+    assert cluster.ledger("write", list(NODES), "large", "--seconds", "5", *LOAD[2:])["failed"] == 0
     time.sleep(2)  # commit notifications are synced within 1 s
-    cut = whole.world.poweroff(1, 2)
-    for dark in (1, 2):
-        opened = partial(whole.breakers_everywhere, dark, OPEN)
-        wait_for(f"breakers of node {dark} are open", opened, 8, since=cut)
-    whole.verify([3, 4], "large")
+    cut = cluster.world.poweroff(1, 2)
+    for node in (1, 2):
+        opened = partial(cluster.breakers_everywhere, node, OPEN)
+        wait_for(f"breakers of node {node} are open", opened, 8, since=cut)
+    cluster.verify([3, 4], "large")
     begun = time.monotonic()
-    assert whole.put(3, "refused", 1) == 503
+    assert cluster.put(3, "refused", 1) == 503
     REPORT.figure("sites: large", "a write is refused after", time.monotonic() - begun, limit=2)
 
-    for dark in (1, 2):
-        whole.world.poweron(dark)
-    wait_for("all nodes take writes", whole.ready, 60)
-    assert whole.put(3, "again", 1) == 200
-    assert whole.get(1, "again") == (200, value("again", 1, 4096))
-    whole.verify(list(NODES), "large")
-    wait_for("every object has its 16 shards", whole.fully_redundant, REPAIR_S, 0.5)
+    for node in (1, 2):
+        cluster.world.poweron(node)
+    wait_for("all nodes accept writes", cluster.ready, 60)
+    assert cluster.put(3, "again", 1) == 200
+    assert cluster.get(1, "again") == (200, value("again", 1, 4096))
+    cluster.verify(list(NODES), "large")
+    wait_for("every object has its 16 shards", cluster.fully_redundant, REPAIR_S, 0.5)

@@ -18,14 +18,10 @@ pytestmark = pytest.mark.timeout(400)
 @pytest.fixture(scope="module")
 def world():
     """Four nodes with one drive each. Reads tolerate the loss of two drives, and writes of one."""
-    world = DevCluster(nodes=4, drives=1)
-    try:
-        world.up()
+    with DevCluster(nodes=4, drives=1) as world:
         world.client().create_bucket(Bucket="data")
         world.client().put_object(Bucket="data", Key="first", Body=b"x")
         yield world
-    finally:
-        world.down()
 
 
 def log_in(world):
@@ -55,20 +51,20 @@ def test_a_cluster_that_has_just_started_shows_no_warning(world):
         world.start(node)
     world.wait_redundant()
     status = world.command("status")
-    assert "!" not in status and "waits" not in status, status
+    assert "!" not in status and "blocked" not in status, status
 
 
-def test_a_frozen_node_outdates_the_census_and_shows_pending_alerts(world):
+def test_frozen_node_outdates_the_redundancy_scan_and_shows_pending_alerts(world):
     get = log_in(world)
     world.command("heal", "--census")
-    until("the census", lambda: "every object is whole" in get("/cluster/part"))
+    until("the scan", lambda: "all objects are fully redundant" in get("/cluster/part"))
     world.signal(4, signal.SIGSTOP)
     try:
         until("the node to count as down", lambda: "3 / 4" in get("/cluster/part"))
-        assert "Nothing is wrong" not in get("/alerts/part")
+        assert "No active alerts" not in get("/alerts/part")
         world.client().put_object(Bucket="data", Key="second", Body=b"x")
         page = until("the queue", lambda: " shards</b>" in (text := get("/cluster/part")) and text)
-        assert "is out of date" in page and "whole" not in page
+        assert "is out of date" in page and "fully redundant" not in page
         assert "is out of date" in world.command("heal")
 
         def pending():
@@ -80,7 +76,7 @@ def test_a_frozen_node_outdates_the_census_and_shows_pending_alerts(world):
         assert ">pending<" in page and "is unreachable" in page
     finally:
         world.signal(4, signal.SIGCONT)
-    until("a new census", lambda: ": every object is whole" in get("/cluster/part"))
+    until("a new scan", lambda: ": all objects are fully redundant" in get("/cluster/part"))
 
 
 def test_a_drive_counts_for_fault_tolerance_only_once_it_is_rebuilt(world):
@@ -103,7 +99,7 @@ def test_a_drive_counts_for_fault_tolerance_only_once_it_is_rebuilt(world):
     drive.mkdir()
     world.start(4)
     until("the empty drive", lambda: "unformatted" in get("/admin/v1/cluster"))
-    world.command("drive", "accept", f"{world.members[3].environment['HOLDFAST_NODE']}:{drive}")
+    world.command("drive", "accept", f"{world.name(4)}:{drive}")
 
     assert until("the new drive", lambda: (found := erasure_set())[0] == 4 and found) == (
         4,
@@ -111,7 +107,9 @@ def test_a_drive_counts_for_fault_tolerance_only_once_it_is_rebuilt(world):
         1,
         0,
     )
-    assert "Reads survive 1 more drive; writes survive no further loss" in get("/cluster/part")
+    assert "Reads tolerate 1 drive failure; writes tolerate no further failure" in get(
+        "/cluster/part"
+    )
     rows = [line.split() for line in world.command("status").splitlines()]
     assert ["0", "4/4,", "1", "rebuilding", "2+2", "1", "0", "1"] in rows
     until("the gauge", lambda: 'holdfast_set_drives_online{set="0"} 4' in world.metrics(1))

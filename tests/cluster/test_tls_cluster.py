@@ -17,18 +17,16 @@ from .dev_cluster import DevCluster
 pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 
 
-def test_everything_is_encrypted_on_the_way(tmp_path: Path) -> None:
+def test_all_ports_use_tls_and_load_renewed_certificates(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     files = authority.files()
-    world = DevCluster(
+    with DevCluster(
         nodes=3,
         drives=2,
         HOLDFAST_TLS_CERTIFICATE=files.certificate,
         HOLDFAST_TLS_KEY=files.key,
         HOLDFAST_TLS_CA=str(authority.ca),
-    )
-    try:
-        world.up()
+    ) as world:
         clients = [world.client(node) for node in (1, 3)]
         data = bytes(range(256)) * 40_000
         clients[0].create_bucket(Bucket="secure")
@@ -36,19 +34,17 @@ def test_everything_is_encrypted_on_the_way(tmp_path: Path) -> None:
         assert clients[1].get_object(Bucket="secure", Key="k")["Body"].read() == data
         with pytest.raises(OSError):
             urllib.request.urlopen(f"{world.members[0].s3}/health/live", timeout=5)
-        faces = [urlsplit(face) for face in (world.members[0].s3, world.members[0].console)]
+        urls = [urlsplit(url) for url in (world.members[0].s3, world.members[0].console)]
 
         def shown() -> set[str]:
             """Returns the certificates of the S3 and console ports."""
             return {
-                ssl.get_server_certificate((str(face.hostname), face.port or 0), timeout=5)
-                for face in faces
+                ssl.get_server_certificate((str(url.hostname), url.port or 0), timeout=5)
+                for url in urls
             }
 
         before = shown()
         authority.files(lasts=datetime.timedelta(days=9))
         world.until(lambda: not before & shown(), "renewed certificates to be in use")
-        clients[0].put_object(Bucket="secure", Key="k", Body=b"anew")
-        assert clients[1].get_object(Bucket="secure", Key="k")["Body"].read() == b"anew"
-    finally:
-        world.down()
+        clients[0].put_object(Bucket="secure", Key="k", Body=b"new")
+        assert clients[1].get_object(Bucket="secure", Key="k")["Body"].read() == b"new"

@@ -44,9 +44,9 @@ class Writers:
             kept = any(self._put(key, number + attempt) for attempt in range(8))
             (self.written if kept else self.refused).append(key)
 
-    def _put(self, key: str, turn: int) -> bool:
+    def _put(self, key: str, attempt: int) -> bool:
         try:
-            client = self.clients[turn % len(self.clients)]
+            client = self.clients[attempt % len(self.clients)]
             client.put_object(Bucket="storm", Key=key, Body=key.encode())
         except (BotoCoreError, ClientError):
             return False
@@ -59,17 +59,15 @@ def _renew(authority: Authority, until: float) -> None:
         authority.files()
 
 
-def test_no_node_dies(tmp_path: Path) -> None:
+def test_no_node_crashes(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     files = authority.files()
-    world = DevCluster(
+    with DevCluster(
         drives=1,
         HOLDFAST_TLS_CERTIFICATE=files.certificate,
         HOLDFAST_TLS_KEY=files.key,
         HOLDFAST_TLS_CA=str(authority.ca),
-    )
-    try:
-        world.up()
+    ) as world:
         writers = Writers(world)
         writers.clients[0].create_bucket(Bucket="storm")
         until = time.monotonic() + SECONDS
@@ -83,8 +81,8 @@ def test_no_node_dies(tmp_path: Path) -> None:
             thread.start()
         rounds = 0
         while time.monotonic() < until:
-            said = world.command("node", "restart", "--all", bound_s=600)
-            assert said.count("takes writes again") == 4
+            output = world.command("node", "restart", "--all")
+            assert output.count("accepts writes again") == 4
             rounds += 1
         for thread in threads:
             thread.join()
@@ -96,5 +94,3 @@ def test_no_node_dies(tmp_path: Path) -> None:
         assert writers.written and not writers.refused
         for key in writers.written:
             assert writers.clients[0].get_object(Bucket="storm", Key=key)["Body"].read()
-    finally:
-        world.down()

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import random
-import subprocess
 from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
@@ -39,27 +38,22 @@ def released(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
 def world(commit: str, released: Path) -> Iterator[DevCluster]:
     """A cluster in which every node runs the released commit."""
     # Holding the older feature level keeps the downgrade possible.
-    world = DevCluster(drives=1, HOLDFAST_FEATURE_LEVEL=LEVELS[commit])
-    world.programs = dict.fromkeys(world.numbers, released)
-    # Half of the upgraded nodes use workers, which must make no difference to the other nodes.
-    world.of_today = {node: {"HOLDFAST_WORKERS": "2"} for node in (1, 3)}
-    try:
-        world.up()
+    with DevCluster(drives=1, program=released, HOLDFAST_FEATURE_LEVEL=LEVELS[commit]) as world:
         yield world
-    finally:
-        world.down()
 
 
-def replace(world: DevCluster, nodes: Iterable[int], program: Path, *, dies: bool = False) -> None:
+def replace(world: DevCluster, nodes: Iterable[int], program: Path, *, kill: bool = False) -> None:
     """Restarts the nodes with `program` one at a time, each as soon as the cluster can tolerate its loss."""
     for node in nodes:
         world.wait_ready(node, what="cluster?maintenance=true")
-        if dies:
+        if kill:
             world.kill(node)
         else:
             assert world.stop(node) == 0
         world.programs[node] = program
-        world.start(node)
+        # Half of the upgraded nodes use workers, which must make no difference to the other nodes.
+        workers = {"HOLDFAST_WORKERS": "2"} if program == ROOT and node % 2 else {}
+        world.start(node, **workers)
         world.wait_ready(*world.numbers)
 
 
@@ -68,10 +62,10 @@ def exchange(world: DevCluster, one: int, other: int, bucket: str) -> None:
         connect(world.s3_url(one), ROOT_KEY), connect(world.s3_url(other), ROOT_KEY), bucket
     )
     for by, at in ((one, other), (other, one)):
-        welcome(world, by, at, bucket)
+        grant_access(world, by, at, bucket)
 
 
-def welcome(world: DevCluster, by: int, at: int, bucket: str) -> None:
+def grant_access(world: DevCluster, by: int, at: int, bucket: str) -> None:
     """Creates a user and a bucket policy at node `by`, and checks that node `at` applies both."""
     iam, name = connect(world.s3_url(by), ROOT_KEY, "iam"), f"guest-{bucket}-{by}"
     arn = iam.create_user(UserName=name)["User"]["Arn"]
@@ -86,11 +80,11 @@ def welcome(world: DevCluster, by: int, at: int, bucket: str) -> None:
     policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
     connect(world.s3_url(by), ROOT_KEY).put_bucket_policy(Bucket=bucket, Policy=policy)
     reads = partial(outcome, guest.get_object, Bucket=bucket, Key="turns")
-    world.until(lambda: isinstance(reads(), dict), f"{name} to be let in", 15)
+    world.until(lambda: isinstance(reads(), dict), f"{name} to get access", 15)
     assert outcome(guest.get_object, Bucket=bucket, Key="held") == "AccessDenied"
 
 
-def news(world: DevCluster, node: int, bucket: str) -> None:
+def write_new_formats(world: DevCluster, node: int, bucket: str) -> None:
     """Writes with checksums that 76d3550 lacks. Each write must be refused or be readable by the older version."""
     s3 = connect(world.s3_url(node), ROOT_KEY)
     for algorithm in ("SHA512", "XXHASH3", "XXHASH64", "XXHASH128"):
@@ -98,78 +92,68 @@ def news(world: DevCluster, node: int, bucket: str) -> None:
         outcome(s3.put_object, **at, Body=b"new", ChecksumAlgorithm=algorithm)
 
 
-def holdings(world: DevCluster, node: int) -> Snapshot:
+def snapshot(world: DevCluster, node: int) -> Snapshot:
     url = world.s3_url(node)
     return account_snapshot(url, "root", ROOT_KEY, without=LEDGER) | identity_snapshot(
         url, ROOT_KEY
     )
 
 
-def check(world: DevCluster, ledger: Ledger, writing: subprocess.Popen[str]) -> None:
+def stop_and_verify(world: DevCluster, ledger: Ledger) -> None:
     """Checks that no request failed at every node, and that every acknowledged write is fully redundant."""
-    result = json.loads(writing.communicate("stop\n", timeout=60)[0])
-    assert result["wrong"] == [] and result["failed"] == 0, result["failures"]
+    result = ledger.stop()
+    assert result["failed"] == 0, result["failures"]
     assert result["ok"]["put"] > 100 and result["longest_stall_s"] < 15
-    found = ledger.verify()
-    assert found["wrong"] == [] and found["failed"] == 0 and found["keys"] > 10
-    world.until(lambda: whole(world), "every object to be whole", 180)
+    ledger.verify()
+    world.wait_repaired()
 
 
-def whole(world: DevCluster) -> bool:
-    try:
-        return "whole" in world.command("heal", "--census")
-    except AssertionError:  # repair has not finished
-        return False
-
-
-def test_nodes_are_replaced_one_by_one_and_back(
-    world: DevCluster, released: Path, tmp_path: Path
-) -> None:
+def test_rolling_upgrade_and_downgrade(world: DevCluster, released: Path, tmp_path: Path) -> None:
     world.client(1).create_bucket(Bucket=LEDGER)
     ledger = Ledger(world, tmp_path / "journal", *world.numbers)
-    writing = ledger.write()
+    ledger.start("--failover")
 
     replace(world, (1, 2), ROOT)
     exchange(world, 2, 3, "half-way")
-    news(world, 2, "half-way")
-    halfway = holdings(world, 3)
-    assert differences(halfway, holdings(world, 2)) == []
+    write_new_formats(world, 2, "half-way")
+    halfway = snapshot(world, 3)
+    assert differences(halfway, snapshot(world, 2)) == []
 
     replace(world, (3, 4), ROOT)
     exchange(world, 1, 4, "upgraded")
-    upgraded = holdings(world, 1)
+    upgraded = snapshot(world, 1)
     assert differences(halfway, {name: upgraded[name] for name in halfway}) == []
 
     replace(world, (4, 3, 2, 1), released)
-    assert differences(upgraded, holdings(world, 3)) == []
-    check(world, ledger, writing)
+    assert differences(upgraded, snapshot(world, 3)) == []
+    stop_and_verify(world, ledger)
 
 
 @pytest.mark.full
 @pytest.mark.timeout(1800)
-def test_both_programs_live_together_for_long_and_lose_power(
+def test_mixed_versions_survive_random_restarts_and_kills(
     world: DevCluster, released: Path, tmp_path: Path
 ) -> None:
     """Switches versions in random order, killing the node every second time, and then upgrades permanently."""
     world.client(1).create_bucket(Bucket=LEDGER)
     ledger = Ledger(world, tmp_path / "journal", *world.numbers)
-    writing = ledger.write("--rate", "60", "--conns", "12", "--seconds", "1700")
+    ledger.start("--failover", "--rate", "60", "--conns", "12", "--seconds", "1700")
     chance, held = random.Random(7), {}
-    for turn in range(24):
+    for step in range(24):
         node = chance.choice(world.numbers)
         program = released if world.programs[node] == ROOT else ROOT
-        replace(world, (node,), program, dies=turn % 2 == 1)
-        if turn % 4 == 3:
+        replace(world, (node,), program, kill=step % 2 == 1)
+        if step % 4 == 3:
             one, other = chance.sample(world.numbers, 2)
-            exchange(world, one, other, f"turn-{turn}")
-            news(world, one, f"turn-{turn}")
-            now = holdings(world, one)
+            exchange(world, one, other, f"turn-{step}")
+            write_new_formats(world, one, f"turn-{step}")
+            now = snapshot(world, one)
             assert differences(held, {name: now[name] for name in held}) == []
-            assert differences(now, holdings(world, other)) == []
+            assert differences(now, snapshot(world, other)) == []
             held = now
     # Release the feature level.
     world.settings = {}
     replace(world, world.numbers, ROOT)
-    assert differences(held, holdings(world, 1)) == []
+    assert differences(held, snapshot(world, 1)) == []
     exchange(world, 1, 4, "for-good")
-    check(world, ledger, writing)
+    stop_and_verify(world, ledger)

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.world import descendants, workers
+from chaos.environments import descendants, workers
 
 from .dev_cluster import CREDENTIALS, DevCluster
 from .ledger import Ledger
@@ -26,7 +26,7 @@ from .snapshots import connect, outcome
 
 pytestmark = pytest.mark.timeout(300)
 ROOT_KEY = (CREDENTIALS.user, CREDENTIALS.password)
-MANY = 24  # connections; enough to reach every worker with near certainty
+CONNECTIONS = 24  # connections; enough to reach every worker with near certainty
 
 
 @pytest.fixture(scope="module")
@@ -37,24 +37,20 @@ def audit(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def node(audit: Path) -> Iterator[DevCluster]:
     """One node with four drives and three workers."""
-    world = DevCluster(
+    with DevCluster(
         nodes=1,
         HOLDFAST_WORKERS="3",
         HOLDFAST_MEMORY_LIMIT="640MiB",
         HOLDFAST_AUDIT=str(audit),
-    )
-    try:
-        world.up()
+    ) as world:
         yield world
-    finally:
-        world.down()
 
 
-def at(world: DevCluster) -> list[int]:
+def worker_pids(world: DevCluster) -> list[int]:
     return workers(descendants(world.processes[1].pid))
 
 
-def whole(world: DevCluster, count: int = 3) -> bool:
+def all_workers_run(world: DevCluster, count: int = 3) -> bool:
     return f"holdfast_workers {count}.0" in world.metrics(1)
 
 
@@ -63,7 +59,7 @@ def counted(world: DevCluster, sample: str) -> float:
     return sum(float(line.rpartition(" ")[2]) for line in lines)
 
 
-def test_whoever_answers_knows_what_was_changed(node: DevCluster) -> None:
+def test_every_worker_sees_the_latest_change(node: DevCluster) -> None:
     """Each client opens a new connection to an arbitrary worker, which must already know the last change."""
     owner = node.client(1)
     owner.create_bucket(Bucket="changed")
@@ -73,14 +69,14 @@ def test_whoever_answers_knows_what_was_changed(node: DevCluster) -> None:
     made = iam.create_access_key(UserName="guest")["AccessKey"]
     key = (made["AccessKeyId"], made["SecretAccessKey"])
 
-    def everybody() -> set[object]:
+    def outcomes() -> set[object]:
         found = set()
-        for _ in range(MANY):
-            answer = outcome(connect(node.s3_url(1), key).get_object, Bucket="changed", Key="k")
-            found.add(answer if isinstance(answer, str) else "read")
+        for _ in range(CONNECTIONS):
+            result = outcome(connect(node.s3_url(1), key).get_object, Bucket="changed", Key="k")
+            found.add(result if isinstance(result, str) else "read")
         return found
 
-    assert everybody() == {"AccessDenied"}
+    assert outcomes() == {"AccessDenied"}
     statement = {
         "Effect": "Allow",
         "Principal": {"AWS": arn},
@@ -89,67 +85,68 @@ def test_whoever_answers_knows_what_was_changed(node: DevCluster) -> None:
     }
     policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
     node.client(1).put_bucket_policy(Bucket="changed", Policy=policy)
-    assert everybody() == {"read"}
+    assert outcomes() == {"read"}
     node.client(1).delete_bucket_policy(Bucket="changed")
-    assert everybody() == {"AccessDenied"}
+    assert outcomes() == {"AccessDenied"}
     iam.delete_access_key(UserName="guest", AccessKeyId=key[0])
-    assert everybody() == {"InvalidAccessKeyId"}
-    for turn in range(MANY):  # one key through arbitrary workers
-        node.client(1).put_object(Bucket="changed", Key="k", Body=str(turn).encode())
-        assert node.client(1).get_object(Bucket="changed", Key="k")["Body"].read() == b"%d" % turn
+    assert outcomes() == {"InvalidAccessKeyId"}
+    for number in range(CONNECTIONS):  # one key through arbitrary workers
+        node.client(1).put_object(Bucket="changed", Key="k", Body=str(number).encode())
+        assert node.client(1).get_object(Bucket="changed", Key="k")["Body"].read() == b"%d" % number
 
 
-def test_the_node_counts_and_tells_for_all(node: DevCluster, audit: Path) -> None:
+def test_metrics_trace_and_audit_cover_all_workers(node: DevCluster, audit: Path) -> None:
     def noted(words: str) -> int:
         return sum(words in line for line in audit.read_text().splitlines())
 
     connect(node.s3_url(1), ROOT_KEY, "iam").create_user(UserName="written-down")
     sample = 'holdfast_requests_total{operation="HeadBucket",status="404"}'
     before = counted(node, sample)
-    for _ in range(MANY):
-        assert outcome(node.client(1).head_bucket, Bucket="nobody-made-this") == "404"
-    node.until(lambda: counted(node, sample) == before + MANY, "all requests to be counted", 10)
-    assert "nobody-made-this" in node.command("trace", "--failed")
-    node.until(lambda: noted("written-down") > 0, "the node to note what it did itself", 10)
-    assert (noted("nobody-made-this"), noted("written-down")) == (MANY, 1)
+    for _ in range(CONNECTIONS):
+        assert outcome(node.client(1).head_bucket, Bucket="missing-bucket") == "404"
+    node.until(
+        lambda: counted(node, sample) == before + CONNECTIONS, "all requests to be counted", 10
+    )
+    assert "missing-bucket" in node.command("trace", "--failed")
+    node.until(lambda: noted("written-down") > 0, "the main process's audit record", 10)
+    assert (noted("missing-bucket"), noted("written-down")) == (CONNECTIONS, 1)
 
 
-def test_workers_that_die_lose_nothing_and_are_replaced(node: DevCluster, tmp_path: Path) -> None:
+def test_killed_workers_lose_nothing_and_are_replaced(node: DevCluster, tmp_path: Path) -> None:
     node.client(1).create_bucket(Bucket="ledger")
     ledger = Ledger(node, tmp_path / "journal", 1, 1)  # a failed request is retried once
-    writing = ledger.write("--rate", "60", "--conns", "12", "--seconds", "60")
+    ledger.start("--failover", "--rate", "60", "--conns", "12", "--seconds", "60")
     chance, ended = random.Random(17), counted(node, "holdfast_workers_ended_total")
 
     def has_ended(count: float) -> bool:
         return counted(node, "holdfast_workers_ended_total") >= count
 
-    for turn in range(1, 5):
+    for number in range(1, 5):
         time.sleep(chance.uniform(0.3, 1.0))
-        os.kill(chance.choice(at(node)), signal.SIGKILL)
-        node.until(partial(has_ended, ended + turn), "the node to say so", 20)
-        node.until(partial(whole, node), "another worker", 20)
-    result = json.loads(writing.communicate("stop\n", timeout=60)[0])
-    assert result["wrong"] == [] and result["failed"] == 0, result["failures"]
+        os.kill(chance.choice(worker_pids(node)), signal.SIGKILL)
+        node.until(partial(has_ended, ended + number), "the metric", 20)
+        node.until(partial(all_workers_run, node), "another worker", 20)
+    result = ledger.stop()
+    assert result["failed"] == 0, result["failures"]
     assert result["ok"]["put"] > 20
-    found = ledger.verify()
-    assert found["wrong"] == [] and found["failed"] == 0 and found["keys"] > 10
+    ledger.verify()
 
 
 def test_a_hung_worker_is_replaced(node: DevCluster) -> None:
-    hung = at(node)[0]
+    hung = worker_pids(node)[0]
     os.kill(hung, signal.SIGSTOP)
-    node.until(lambda: hung not in at(node), "the worker to be given up", 30)
-    node.until(partial(whole, node), "another worker", 20)
+    node.until(lambda: hung not in worker_pids(node), "the worker to be killed", 30)
+    node.until(partial(all_workers_run, node), "another worker", 20)
 
 
-def test_a_stop_lets_requests_end_and_a_death_takes_all(node: DevCluster) -> None:
+def test_stop_drains_requests_and_kill_ends_all_processes(node: DevCluster) -> None:
     node.client(1).create_bucket(Bucket="last")
     url = node.client(1).generate_presigned_url("put_object", {"Bucket": "last", "Key": "words"})
     host, _, path = url.removeprefix("http://").partition("/")
     with socket.create_connection((host.split(":")[0], int(host.split(":")[1])), 10) as client:
         head = f"PUT /{path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: 6\r\n"
         client.sendall(head.encode() + b"Expect: 100-continue\r\n\r\n")
-        assert client.recv(25) == b"HTTP/1.1 100 Continue\r\n\r\n", "it is under way"
+        assert client.recv(25) == b"HTTP/1.1 100 Continue\r\n\r\n", "the request must be in flight"
         client.sendall(b"abc")
         stopping = threading.Timer(0.5, client.sendall, [b"def"])
         stopping.start()

@@ -1,0 +1,1 @@
+"""The one test of `make test` that runs a real cluster."""
