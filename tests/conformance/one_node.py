@@ -1,7 +1,4 @@
-"""One node without a cluster around it: the product's S3 face, object layer and identities, over drives in memory.
-
-What clients are told here is what the product says; only disks, peers and the network between them are stand-ins.
-"""
+"""A test server with two accounts, and shortcuts for creating their buckets and users."""
 
 from __future__ import annotations
 
@@ -16,24 +13,19 @@ from botocore.exceptions import ClientError
 
 from iam import directory, policies
 from iam.model import Directory
-from node.runtime.system import SystemClock
 from tests.fakes.cluster_world import ClusterWorld
 from tests.fakes.s3_world import World, client_of, listening
-from tests.unit import identity_world
 
 MASTER_KEY = "main"  # that clients may name for SSE-KMS
 
 
 class OneNode:
-    """`owner` and `other` are clients of two accounts, `nobody` signs nothing."""
+    """`owner` and `other` are S3 clients of two accounts. `nobody` sends unsigned requests."""
 
-    def __init__(
-        self, face: World, identities: identity_world.World, cluster: ClusterWorld
-    ) -> None:
+    def __init__(self, face: World) -> None:
         self.face = face
-        self.cluster = cluster
-        self.url = f"http://127.0.0.1:{face.port}"
-        self._identities = identities
+        self.cluster = face.store.cluster
+        self.url = face.url
         self._numbers = itertools.count(1)
         self._filled: dict[tuple[str, ...], str] = {}
         self.account_ids: dict[str, str] = {}
@@ -44,8 +36,7 @@ class OneNode:
 
     def _account(self, name: str) -> tuple[str, str]:
         """(access key, secret)"""
-        identity = self._identities.identity()
-        making = identity.changes.create_account(name, deadline=self._identities.by(10.0))
+        making = self.face.identity.changes.create_account(name, deadline=self.face.deadline())
         account = self.face.in_loop(making)
         self.account_ids[name] = account.id
         (key,) = account.access_keys
@@ -53,14 +44,14 @@ class OneNode:
 
     def user(self, account: str) -> Any:
         """The client of a new user of the account, whose own policies let it do everything."""
-        identity, name = self._identities.identity(), f"user-{next(self._numbers)}"
+        identity, name = self.face.identity, f"user-{next(self._numbers)}"
         key = identity.changes.new_key()
 
         def add(found: Directory) -> Directory:
             found = directory.add_user(found, name, now_s=key.created_s)
             return policies.attach(directory.add_access_key(found, name, key), "admin", user=name)
 
-        by = self._identities.by(10.0)
+        by = self.face.deadline()
         self.face.in_loop(
             identity.changes.change_within(self.account_ids[account], add, deadline=by)
         )
@@ -102,19 +93,6 @@ def refused(call: Callable[..., Any], **arguments: Any) -> tuple[int, str]:
 
 @contextmanager
 def running(kind: type[ClusterWorld] = ClusterWorld) -> Iterator[OneNode]:
-    clock = SystemClock()
-    cluster = kind(nodes=1, clock=clock)
-    identities = identity_world.World(nodes=1, clock=clock)
-    face = World(
-        store=lambda _: None,
-        identity=identities.identity(),
-    )
-    with listening(face):
-        face.in_loop(cluster.__aenter__())
-        face.store = cluster.node(1).engine.migration.store
-        keeper = cluster.node(1).engine.identity = identities.identity()  # of the master keys
-        face.in_loop(keeper.changes.create_master_key(MASTER_KEY, deadline=identities.by(10.0)))
-        try:
-            yield OneNode(face, identities, cluster)
-        finally:
-            face.in_loop(cluster.__aexit__())
+    with listening(World(cluster=kind)) as face:
+        face.in_loop(face.identity.changes.create_master_key(MASTER_KEY, deadline=face.deadline()))
+        yield OneNode(face)

@@ -11,8 +11,7 @@ import pytest
 
 from tests.conformance.one_node import refused
 from tests.conformance.uploads import Json, Upload
-from tests.fakes.query_world import QueryWorld
-from tests.fakes.s3_world import listening
+from tests.fakes.s3_world import World, listening
 
 GONE, THERE = (404, "NoSuchEntity"), (409, "EntityAlreadyExists")
 DENIED = (403, "AccessDenied")
@@ -33,22 +32,22 @@ TRUST = json.dumps(
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[QueryWorld]:
-    with listening(QueryWorld()) as found:
+def world() -> Iterator[World]:
+    with listening(World()) as found:
         yield found
 
 
 @pytest.fixture
-def keys(world: QueryWorld, request: pytest.FixtureRequest) -> tuple[str, str]:
+def keys(world: World, request: pytest.FixtureRequest) -> tuple[str, str]:
     """Of an account that is new."""
     name = f"a{abs(hash(request.node.name)) % 10**12}"
     by = world.clock.monotonic() + 10
-    (key,) = world.in_loop(world.identities.changes.create_account(name, deadline=by)).access_keys
+    (key,) = world.in_loop(world.identity.changes.create_account(name, deadline=by)).access_keys
     return key.id, key.secret
 
 
 @pytest.fixture
-def iam(world: QueryWorld, keys: tuple[str, str]) -> Any:
+def iam(world: World, keys: tuple[str, str]) -> Any:
     return world.client("iam", *keys)
 
 
@@ -245,7 +244,7 @@ def test_managed_policies(iam: Any) -> None:
 class Shop:
     """A bucket of an account, and a user of the account without any permission."""
 
-    def __init__(self, world: QueryWorld, keys: tuple[str, str], iam: Any) -> None:
+    def __init__(self, world: World, keys: tuple[str, str], iam: Any) -> None:
         self.iam, self.owner = iam, world.client("s3", *keys)
         self.arn = made(iam, "user", "u")["Arn"]
         key = iam.create_access_key(UserName="u")["AccessKey"]
@@ -261,7 +260,7 @@ class Shop:
 
 
 @pytest.fixture
-def shop(world: QueryWorld, keys: tuple[str, str], iam: Any) -> Shop:
+def shop(world: World, keys: tuple[str, str], iam: Any) -> Shop:
     return Shop(world, keys, iam)
 
 

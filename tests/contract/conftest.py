@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from botocore import UNSIGNED
 
-from tests.fakes.s3_world import GUEST, GUEST_SECRET, World, client_of, listening
+from tests.fakes.s3_world import World, client_of, listening
 
 
 @pytest.fixture(scope="module")
@@ -24,7 +24,7 @@ def s3(world: World) -> Any:
 
 @pytest.fixture(scope="module")
 def guest(world: World) -> Any:
-    return client_of(world, GUEST, GUEST_SECRET)
+    return client_of(world, *world.guest_key)
 
 
 @pytest.fixture(scope="module")

@@ -10,24 +10,23 @@ import pytest
 
 from tests.contract.test_iam_botocore import code_of
 from tests.contract.test_principals_by_id import made
-from tests.fakes.query_world import QueryWorld
-from tests.fakes.s3_world import listening
+from tests.fakes.s3_world import World, listening
 
 DENIED = ("AccessDenied", 403)
 HOME = "arn:aws:iam::000000000000"
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[QueryWorld]:
-    with listening(QueryWorld()) as found:
-        assert isinstance(found, QueryWorld)
+def world() -> Iterator[World]:
+    with listening(World()) as found:
+        assert isinstance(found, World)
         yield found
 
 
 class Person:
     """A user whose only policy says what he may do."""
 
-    def __init__(self, world: QueryWorld, name: str) -> None:
+    def __init__(self, world: World, name: str) -> None:
         self.name, self._root = name, world.client("iam")
         key = made(world, self._root, name)
         self.s3, self.iam = world.client("s3", **key), world.client("iam", **key)
@@ -39,7 +38,7 @@ class Person:
 
 
 @pytest.fixture(scope="module")
-def ann(world: QueryWorld) -> Person:
+def ann(world: World) -> Person:
     return Person(world, "ann")
 
 
@@ -102,7 +101,7 @@ def test_another_name_or_path_needs_the_permission_for_both(ann: Person) -> None
     assert code_of(ann.iam.update_group, GroupName="mine", NewGroupName="other") == DENIED
 
 
-def test_a_refusal_does_not_say_whose_key_it_is(world: QueryWorld, ann: Person) -> None:
+def test_a_refusal_does_not_say_whose_key_it_is(world: World, ann: Person) -> None:
     secret = made(world, world.client("iam"), "hidden")
     ann.may("iam:GetUser")
     with pytest.raises(Exception, match="GetAccessKeyLastUsed") as caught:
@@ -110,7 +109,7 @@ def test_a_refusal_does_not_say_whose_key_it_is(world: QueryWorld, ann: Person) 
     assert "hidden" not in str(caught.value)
 
 
-def test_an_object_and_its_versions(world: QueryWorld, ann: Person) -> None:
+def test_an_object_and_its_versions(world: World, ann: Person) -> None:
     root, at = world.client("s3"), {"Bucket": "versions", "Key": "k"}
     root.create_bucket(Bucket="versions")
     root.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": "Enabled"})

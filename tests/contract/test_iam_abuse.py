@@ -21,8 +21,7 @@ from node.guard.policy import ADMIN
 from node.iam_api.actions import ACTIONS, VERSIONS
 from node.iam_api.types import Action
 from tests.contract.test_iam_botocore import ACCOUNT, document, trust
-from tests.fakes.query_world import QueryWorld
-from tests.fakes.s3_world import ROOT, ROOT_SECRET
+from tests.fakes.s3_world import ROOT, ROOT_SECRET, World
 
 WRONG_VALUES = (
     "", " ", "-1", "0", "1.5", "true", "null", "x" * 3000, "é中🙂", "%", "../../etc/passwd", "'\"<&>;", "a\tb\0",
@@ -72,7 +71,7 @@ WRONG_FORMS = (
 class Asker:
     """Signs a form and hands it to the face; keeps what was said."""
 
-    def __init__(self, world: QueryWorld) -> None:
+    def __init__(self, world: World) -> None:
         self.world = world
         self.said: list[str] = []
         self.secrets: set[str] = {ROOT_SECRET}
@@ -127,8 +126,7 @@ class Asker:
 @pytest.fixture
 async def asker(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Asker]:
     monkeypatch.setattr(limits, "IDENTITY_READ_MIN_INTERVAL_S", 0.0)
-    world = QueryWorld()
-    world.documents.delay_s = 0.0
+    world = World()
     found = Asker(world)
     for action, *names in (
         ("CreateUser", "UserName"),
@@ -201,14 +199,14 @@ async def test_no_secret_is_in_logs_errors_or_metrics(asker: Asker) -> None:
     assert (await asker.ask("sts", session, key="HFNOBODY", secret=secret))[0] == 403
     for name in ("ListAccessKeys", "GetUser", "DeleteUser", "CreateUser"):
         await asker.ask("iam", form_of(ACTIONS[name], {"UserName": "ann"}))
-    asker.world.documents.reachable = False
+    asker.world.identities.store.reachable = False
     await asker.ask("iam", form_of(ACTIONS["CreateAccessKey"], {"UserName": "ann"}))
     assert len(asker.secrets) == 4  # root's, the key's, the session's and its token
     told = [text for text in asker.said[first:] if "<Credentials>" not in text]
     world = asker.world
     everywhere = "\n".join((*told, repr(world.logged), str(world.metrics.requests)))
-    known = world.replica.known
-    everywhere += repr(known) + repr(vars(world.identities)) + repr(vars(world.identities.sessions))
+    known = world.identities.node(1).replica.known
+    everywhere += repr(known) + repr(vars(world.identity)) + repr(vars(world.identity.sessions))
     assert not [secret for secret in asker.secrets if secret in everywhere]
 
 
@@ -244,9 +242,9 @@ async def test_an_action_asked_by_the_wrong_one(name: str, asker: Asker) -> None
         re.search(f"<{element}>(.*?)</{element}>", text)[1]  # type: ignore[index]
         for element in ("AccessKeyId", "SecretAccessKey")
     )
-    session, token = await asker.world.identities.sessions.of_caller(
+    session, token = await asker.world.identity.sessions.of_caller(
         (
-            await asker.world.identities.credential(key, deadline=asker.world.clock.monotonic() + 5)
+            await asker.world.identity.credential(key, deadline=asker.world.clock.monotonic() + 5)
         ).caller,
         -1,
         deadline=asker.world.clock.monotonic() + 5,

@@ -11,9 +11,8 @@ import pytest
 from node.s3.operations.table import IMPLEMENTED
 from node.s3.types import Level, Operation
 from tests.contract.test_s3_strangers import Keys, Stage
-from tests.fakes.query_world import QueryWorld
 from tests.fakes.s3_abuse import BUCKET, Asker, good, ids
-from tests.fakes.s3_world import ROOT, ROOT_SECRET, listening
+from tests.fakes.s3_world import ROOT, ROOT_SECRET, World, listening
 
 ASKED = [row for row in IMPLEMENTED if row.level is Level.OBJECT and row.method != "OPTIONS"]
 MISSING = f"/{BUCKET}/missing"
@@ -23,8 +22,7 @@ OLD = (("versionId", "null"),)
 @pytest.fixture(scope="module")
 def stage() -> Iterator[Stage]:
     """`guest` may do everything with objects, and list none."""
-    world = QueryWorld()
-    world.documents.delay_s = 0.0
+    world = World()
     with listening(world):
         asker = Asker("127.0.0.1", world.port, ROOT, ROOT_SECRET)
         iam = world.client("iam")

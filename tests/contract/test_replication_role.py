@@ -12,8 +12,7 @@ from node.protocol.record import Record
 from node.s3.authorization.replication_role import ReplicationRole
 from tests.contract.test_deeds import Person
 from tests.contract.test_iam_botocore import code_of
-from tests.fakes.query_world import QueryWorld
-from tests.fakes.s3_world import FakeSettings, listening
+from tests.fakes.s3_world import FakeSettings, World, listening
 
 DENIED = ("AccessDenied", 403)
 HOME = "arn:aws:iam::000000000000"
@@ -25,8 +24,8 @@ BY_S3 = {
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[QueryWorld]:
-    found = QueryWorld(FakeSettings(replication_targets={"default": ""}))
+def world() -> Iterator[World]:
+    found = World(FakeSettings(replication_targets={"default": ""}))
     with listening(found):
         yield found
 
@@ -36,7 +35,7 @@ def text(**statement: Any) -> str:
 
 
 @pytest.fixture(scope="module")
-def role(world: QueryWorld) -> str:
+def role(world: World) -> str:
     iam = world.client("iam")
     made = iam.create_role(RoleName="copier", AssumeRolePolicyDocument=text(**BY_S3))
     return str(made["Role"]["Arn"])
@@ -50,7 +49,7 @@ def rules(role: str) -> dict[str, Any]:
     return {"Role": role, "Rules": [rule]}
 
 
-def bucket(world: QueryWorld, name: str) -> dict[str, Any]:
+def bucket(world: World, name: str) -> dict[str, Any]:
     s3 = world.client("s3")
     s3.create_bucket(Bucket=name)
     s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
@@ -58,9 +57,9 @@ def bucket(world: QueryWorld, name: str) -> dict[str, Any]:
     return {"Bucket": name}
 
 
-def may_copy(world: QueryWorld, name: str) -> bool:
+def may_copy(world: World, name: str) -> bool:
     """What the sender of replicas asks of this bucket's only object."""
-    judge = ReplicationRole(world.store, world.identities, world.clock)
+    judge = ReplicationRole(world.store, world.identity, world.clock)
 
     async def ask() -> bool:
         deadline = world.clock.monotonic() + 10
@@ -70,7 +69,7 @@ def may_copy(world: QueryWorld, name: str) -> bool:
     return world.in_loop(ask())
 
 
-def test_it_takes_the_permission_to_pass_the_role(world: QueryWorld, role: str) -> None:
+def test_it_takes_the_permission_to_pass_the_role(world: World, role: str) -> None:
     at, ann = bucket(world, "passed"), Person(world, "ann")
     put, configuration = ann.s3.put_bucket_replication, {"ReplicationConfiguration": rules(role)}
     ann.may("s3:*")
@@ -84,7 +83,7 @@ def test_it_takes_the_permission_to_pass_the_role(world: QueryWorld, role: str) 
     assert may_copy(world, "passed")
 
 
-def test_the_roles_rights_count(world: QueryWorld, role: str) -> None:
+def test_the_roles_rights_count(world: World, role: str) -> None:
     at, iam, s3 = bucket(world, "judged"), world.client("iam"), world.client("s3")
     s3.put_bucket_replication(**at, ReplicationConfiguration=rules(role))
     assert not may_copy(world, "judged")
@@ -110,7 +109,7 @@ def test_the_roles_rights_count(world: QueryWorld, role: str) -> None:
     assert may_copy(world, "judged")
 
 
-def test_what_was_stored_without_a_role_goes_on(world: QueryWorld, role: str) -> None:
+def test_what_was_stored_without_a_role_goes_on(world: World, role: str) -> None:
     at, s3 = bucket(world, "older"), world.client("s3")
     s3.put_bucket_replication(**at, ReplicationConfiguration=rules(role))
 

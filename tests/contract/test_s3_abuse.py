@@ -9,7 +9,7 @@ import pytest
 
 from node.model.checksums import ALGORITHMS
 from node.s3.types import Operation
-from tests.fakes.memory_store import checksum
+from tests.fakes.checksums import checksum
 from tests.fakes.s3_abuse import BUCKET, Asker, Case, checksum_cases, ids, odd_paths, rows
 from tests.fakes.s3_world import ROOT, ROOT_SECRET, FakeSettings, World, listening
 

@@ -13,8 +13,6 @@ from botocore.exceptions import ClientError
 
 from node.errors import QuorumLost
 from tests.fakes.s3_world import (
-    GUEST,
-    GUEST_SECRET,
     ROOT,
     ROOT_SECRET,
     FakeSettings,
@@ -58,7 +56,7 @@ def test_tls_that_ends_at_a_trusted_proxy_is_secure_transport(
     trusted: tuple[str, ...], told: str, served: bool
 ) -> None:
     with listening(World(FakeSettings(trusted_proxies=trusted))) as world:
-        root, guest = client_of(world), client_of(world, GUEST, GUEST_SECRET)
+        root, guest = client_of(world), client_of(world, *world.guest_key)
         root.create_bucket(Bucket="secure")
         root.put_object(Bucket="secure", Key="k", Body=b"x")
         root.put_bucket_policy(Bucket="secure", Policy=json.dumps(TLS_ONLY))

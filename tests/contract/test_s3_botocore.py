@@ -10,7 +10,6 @@ import socket
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from xml.etree import ElementTree
@@ -29,11 +28,9 @@ from node.s3.operations.table import IMPLEMENTED, OPERATIONS
 from node.s3.types import Level
 from node.xml_writer import DECLARATION
 from tests.contract import encryption_story, versioning_story
-from tests.fakes.memory_store import checksum
+from tests.fakes.checksums import checksum
 from tests.fakes.s3_model import check_answer
 from tests.fakes.s3_world import (
-    GUEST,
-    GUEST_SECRET,
     ROOT,
     ROOT_SECRET,
     FakeSettings,
@@ -72,17 +69,6 @@ ODD_KEYS = [
     "k" * 1024,
     "é" * 512,
 ]
-
-
-@pytest.fixture(scope="module")
-def world() -> Iterator[World]:
-    with listening(World()) as found:
-        yield found
-
-
-@pytest.fixture(scope="module")
-def s3(world: World) -> Any:
-    return client_of(world)
 
 
 @pytest.fixture
@@ -742,22 +728,21 @@ def test_denied_wrong_and_unavailable_are_three_things(world: World, s3: Any, bu
     with pytest.raises(ClientError) as error:
         client_of(world, "nobody", "x").get_object(Bucket=bucket, Key="k")
     assert code_of(error) == ("InvalidAccessKeyId", 403)
-    guest = client_of(world, GUEST, GUEST_SECRET)
+    guest = client_of(world, *world.guest_key)
     with pytest.raises(ClientError) as error:
         guest.get_object(Bucket=bucket, Key="k")
     assert code_of(error) == ("AccessDenied", 403)
-    world.identity.guest_actions = {"s3:GetObject"}
-    assert guest.get_object(Bucket=bucket, Key="k")["Body"].read() == b"x"
-    with pytest.raises(ClientError) as error:
-        guest.get_object(Bucket=bucket, Key="hidden")  # may not list, so may not learn
-    assert code_of(error) == ("AccessDenied", 403)
-    world.identity.guest_actions = {"s3:PutObject"}
-    with pytest.raises(ClientError) as error:  # a copy reads its source
-        guest.copy_object(Bucket=bucket, Key="l", CopySource={"Bucket": bucket, "Key": "k"})
-    assert code_of(error) == ("AccessDenied", 403)
-    got = guest.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "k"}]})
-    assert [one["Code"] for one in got["Errors"]] == ["AccessDenied"]
-    world.identity.guest_actions = set()
+    with world.guest_allowed("s3:GetObject"):
+        assert guest.get_object(Bucket=bucket, Key="k")["Body"].read() == b"x"
+        with pytest.raises(ClientError) as error:
+            guest.get_object(Bucket=bucket, Key="hidden")  # a 404 needs s3:ListBucket
+        assert code_of(error) == ("AccessDenied", 403)
+    with world.guest_allowed("s3:PutObject"):
+        with pytest.raises(ClientError) as error:  # a copy reads its source
+            guest.copy_object(Bucket=bucket, Key="l", CopySource={"Bucket": bucket, "Key": "k"})
+        assert code_of(error) == ("AccessDenied", 403)
+        got = guest.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "k"}]})
+        assert [one["Code"] for one in got["Errors"]] == ["AccessDenied"]
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from iam.model import canonical_id
 from node.buckets.access_log import TARGET, PartitionDateSource, Target
 from tests.contract import object_lock_story
 from tests.contract.test_s3_botocore import client_of, code_of
-from tests.fakes.s3_world import GUEST, GUEST_SECRET, ROOT, ROOT_SECRET, World
+from tests.fakes.s3_world import ROOT, ROOT_SECRET, World
 
 
 @pytest.fixture
@@ -108,7 +108,7 @@ def test_tags_of_a_bucket_by_s3_control(s3: Any, bucket: str, world: World) -> N
     assert refused(s3.get_bucket_tagging, Bucket=bucket) == ("NoSuchTagSet", 404)
     many = tag_set(**{f"t{n}": "" for n in range(51)})["TagSet"]
     assert refused(client.tag_resource, **name, Tags=many) == ("BadRequest", 400)
-    guest = control_of(world, GUEST, GUEST_SECRET)
+    guest = control_of(world, *world.guest_key)
     for call, more in (
         (guest.list_tags_for_resource, {}),
         (guest.tag_resource, {"Tags": tags}),
@@ -297,24 +297,22 @@ def test_object_lock(s3: Any, world: World) -> None:
 
 
 def test_a_lock_needs_its_permissions(s3: Any, world: World) -> None:
-    guest = client_of(world, GUEST, GUEST_SECRET)
+    guest = client_of(world, *world.guest_key)
     at = {"Bucket": "guarded-bucket", "Key": "k"}
     s3.create_bucket(Bucket=at["Bucket"], ObjectLockEnabledForBucket=True)
     until = datetime.now(UTC) + timedelta(days=1)
     lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": until}
-    world.identity.guest_actions = {"s3:PutObject", "s3:GetObject", "s3:DeleteObjectVersion"}
-    try:
+    basic = ("s3:PutObject", "s3:GetObject", "s3:DeleteObjectVersion")
+    with world.guest_allowed(*basic):
         assert refused(guest.put_object, **at, **lock) == ("AccessDenied", 403)
         version = s3.put_object(**at, **lock)["VersionId"]
         assert "ObjectLockMode" not in guest.head_object(**at)
         named = {**at, "VersionId": version}
         for bypass in ({}, {"BypassGovernanceRetention": True}):
             assert refused(guest.delete_object, **named, **bypass) == ("AccessDenied", 403)
-        world.identity.guest_actions |= {"s3:BypassGovernanceRetention", "s3:GetObjectRetention"}
+    with world.guest_allowed(*basic, "s3:BypassGovernanceRetention", "s3:GetObjectRetention"):
         assert guest.head_object(**at)["ObjectLockMode"] == "GOVERNANCE"
         guest.delete_object(**named, BypassGovernanceRetention=True)
-    finally:
-        world.identity.guest_actions = set()
 
 
 def test_requests_to_a_bucket_with_an_access_log(s3: Any, bucket: str, world: World) -> None:
@@ -389,14 +387,11 @@ def test_an_access_log_goes_only_where_its_writer_may_write(
     assert absent == ("InvalidTargetBucketForLogging", 400)
     grants = [{"Grantee": {"Type": "CanonicalUser", "ID": "a"}, "Permission": "READ"}]
     assert refused(s3.put_bucket_logging, **setting(TargetGrants=grants)) == ("NotImplemented", 501)
-    guest = client_of(world, GUEST, GUEST_SECRET)
-    try:
-        world.identity.guest_actions = {"s3:PutBucketLogging"}
+    guest = client_of(world, *world.guest_key)
+    with world.guest_allowed("s3:PutBucketLogging"):
         assert refused(guest.put_bucket_logging, **setting()) == ("AccessDenied", 403)
-        world.identity.guest_actions = {"s3:PutBucketLogging", "s3:PutObject"}
+    with world.guest_allowed("s3:PutBucketLogging", "s3:PutObject"):
         guest.put_bucket_logging(**setting())
-    finally:
-        world.identity.guest_actions = set()
 
 
 def test_types_of_encryption_are_not_blocked(s3: Any, bucket: str) -> None:

@@ -15,8 +15,8 @@ from node.limits import MIB
 from node.s3.authorization.acl import ALL_USERS
 from tests.contract.test_s3_configuration import refused
 from tests.contract.test_s3_policies import put, statement
-from tests.fakes.memory_store import checksum
-from tests.fakes.s3_world import GUEST, GUEST_SECRET, World, client_of
+from tests.fakes.checksums import checksum
+from tests.fakes.s3_world import World, client_of
 
 
 @pytest.fixture(scope="module")
@@ -153,7 +153,7 @@ def test_forms_that_are_refused_store_nothing(s3: Any, bucket: str) -> None:
 
 
 def test_who_may_send_a_form(world: World, s3: Any, bucket: str) -> None:
-    guest = client_of(world, GUEST, GUEST_SECRET)
+    guest = client_of(world, *world.guest_key)
     assert code_of(send(guest, bucket, b"x")) == (403, "AccessDenied")
     put(s3, bucket, statement(bucket, "s3:PutObject", {"AWS": "000000000000"}))
     assert send(guest, bucket, b"x").status_code == 204

@@ -9,7 +9,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from node.limits import INVENTORIES_LISTED
-from tests.fakes.s3_world import GUEST, GUEST_SECRET, World, client_of, listening
+from tests.fakes.s3_world import World, client_of, listening
 
 
 @pytest.fixture(scope="module")
@@ -121,14 +121,11 @@ def test_an_id_names_its_own_document(s3: Any) -> None:
 
 
 def test_a_report_goes_only_where_its_writer_may_write(s3: Any, world: World) -> None:
-    guest = client_of(world, GUEST, GUEST_SECRET)
-    try:
-        world.identity.guest_actions = {"s3:PutInventoryConfiguration"}
+    guest = client_of(world, *world.guest_key)
+    with world.guest_allowed("s3:PutInventoryConfiguration"):
         assert refused(put, guest, configuration()) == ("AccessDenied", 403)
-        world.identity.guest_actions |= {"s3:PutObject"}
+    with world.guest_allowed("s3:PutInventoryConfiguration", "s3:PutObject"):
         put(guest, configuration())
         listing = refused(guest.list_bucket_inventory_configurations, Bucket="photos")
         assert listing == ("AccessDenied", 403)
-    finally:
-        world.identity.guest_actions = set()
-        s3.delete_bucket_inventory_configuration(Bucket="photos", Id="daily")
+    s3.delete_bucket_inventory_configuration(Bucket="photos", Id="daily")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
@@ -81,7 +81,7 @@ def send(world: World, wanted: Ask) -> httpx.Response:
                 content=wanted.body,
             )
 
-    return asyncio.run(answer())
+    return world.in_loop(answer())
 
 
 def plain(method: str, path: str, body: bytes = b"", **more: Any) -> Ask:
@@ -107,9 +107,14 @@ DOCUMENTS = {
 ELSEWHERE = {"x-amz-request-payer"}
 
 
-def example(operation: str) -> tuple[World, Ask]:
-    """A server, and a request that it can carry out."""
-    world = World()
+@pytest.fixture
+def world() -> Iterator[World]:
+    with listening(World()) as server:
+        yield server
+
+
+def example(world: World, operation: str) -> Ask:
+    """Prepares the server for a valid request of the operation, and returns that request."""
     locked = {"x-amz-bucket-object-lock-enabled": "true"}
     assert send(world, plain("PUT", "/bucket", headers=locked)).status_code == 200
     assert send(world, plain("PUT", "/empty")).status_code == 200
@@ -129,7 +134,7 @@ def example(operation: str) -> tuple[World, Ask]:
         )
         assert send(world, completes).status_code == 200
         wanted = replace(wanted, headers={"x-amz-object-attributes": "ObjectParts"})
-    return world, wanted
+    return wanted
 
 
 @pytest.fixture
@@ -152,9 +157,9 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> set[str]:
 
 @pytest.mark.parametrize("operation", [row.name for row in IMPLEMENTED if said(row.name)])
 def test_each_member_of_a_request_is_done_or_refused_or_harmless(
-    operation: str, asked: set[str]
+    world: World, operation: str, asked: set[str]
 ) -> None:
-    world, wanted = example(operation)
+    wanted = example(world, operation)
     asked.clear()
     fine = send(world, wanted).status_code
     harmless = (
@@ -215,8 +220,10 @@ def test_a_value_that_asks_for_nothing_is_taken(name: str) -> None:
         ("x-forwarded-proto", True),
     ],
 )
-def test_what_newer_clients_say_is_refused_where_it_is_a_promise(name: str, taken: bool) -> None:
-    world, put = example("PutObject")
+def test_what_newer_clients_say_is_refused_where_it_is_a_promise(
+    world: World, name: str, taken: bool
+) -> None:
+    put = example(world, "PutObject")
     answer = send(world, replace(put, headers={name: "1"}))
     assert answer.status_code == (200 if taken else 501)
     if not taken:
@@ -224,9 +231,9 @@ def test_what_newer_clients_say_is_refused_where_it_is_a_promise(name: str, take
         assert f"<Header>{name}</Header>" in answer.text
 
 
-def test_a_version_that_wants_an_event_hold_is_not_taken_without_it() -> None:
+def test_a_version_that_wants_an_event_hold_is_not_taken_without_it(world: World) -> None:
     """Neither in a header nor in the query of a link."""
-    world, put = example("PutObject")
+    put = example(world, "PutObject")
     name, path = "x-amz-object-lock-event-hold", "/bucket/held"
     for changed in (
         replace(put, path=path, headers={name: "ON"}),

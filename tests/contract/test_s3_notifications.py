@@ -8,11 +8,13 @@ from typing import Any
 
 import pytest
 
+from node.buckets.outbox import Outbox
 from node.model.notifications import Event
 from tests.contract.test_s3_configuration import refused
 from tests.fakes.s3_world import FakeSettings, World, client_of, listening
 
 AT = {"Bucket": "told"}
+QUEUED: list[Event] = []  # added to the outbox since the last `configure`
 
 
 @pytest.fixture(scope="module")
@@ -20,6 +22,17 @@ def world() -> Iterator[World]:
     with listening(World(FakeSettings(webhooks={"hook": "", "other": ""}))) as world:
         client_of(world).create_bucket(**AT)
         yield world
+
+
+@pytest.fixture(autouse=True)
+def record_events(monkeypatch: pytest.MonkeyPatch) -> None:
+    add = Outbox.add
+
+    async def recording(outbox: Outbox, events: tuple[Event, ...]) -> None:
+        QUEUED.extend(events)
+        await add(outbox, events)
+
+    monkeypatch.setattr(Outbox, "add", recording)
 
 
 def queue(name: str, *events: str, **ends: str) -> dict[str, Any]:
@@ -36,13 +49,12 @@ def configure(world: World, *queues: dict[str, Any]) -> None:
     client_of(world).put_bucket_notification_configuration(
         **AT, NotificationConfiguration={"QueueConfigurations": list(queues)}
     )
-    world.store.events.clear()
+    QUEUED.clear()
 
 
-def told(world: World) -> list[tuple[str, str, str]]:
+def queued() -> list[tuple[str, str, str]]:
     """(webhook, event, key) of what was kept since."""
-    events: list[Event] = world.store.events
-    return [(e.target, json.loads(e.record)["eventName"], e.key) for e in events]
+    return [(e.target, json.loads(e.record)["eventName"], e.key) for e in QUEUED]
 
 
 def test_each_kind_of_write_has_its_event(world: World) -> None:
@@ -57,14 +69,14 @@ def test_each_kind_of_write_has_its_event(world: World) -> None:
     s3.complete_multipart_upload(**named, MultipartUpload=parts)
     s3.delete_object(**AT, Key="copy")
     s3.delete_objects(**AT, Delete={"Objects": [{"Key": "a b"}, {"Key": "never there"}]})
-    assert told(world) == [
+    assert queued() == [
         ("hook", "ObjectCreated:Put", "a b"),
         ("hook", "ObjectCreated:Copy", "copy"),
         ("hook", "ObjectCreated:CompleteMultipartUpload", "parts"),
         ("hook", "ObjectRemoved:Delete", "copy"),
         ("hook", "ObjectRemoved:Delete", "a b"),
     ]
-    (event,) = json.loads(world.store.events[0].message)["Records"]
+    (event,) = json.loads(QUEUED[0].message)["Records"]
     assert (event["eventVersion"], event["eventSource"]) == ("2.5", "aws:s3")
     assert event["eventTime"].endswith("Z") and event["requestParameters"]["sourceIPAddress"]
     about = event["s3"]
@@ -83,7 +95,7 @@ def test_filters_choose_keys_and_webhooks(world: World) -> None:
     for key in ("in/a.jpg", "in/a.png", "out/a.jpg"):
         s3.put_object(**AT, Key=key, Body=b"")
     s3.delete_object(**AT, Key="in/a.jpg")
-    assert told(world) == [
+    assert queued() == [
         ("hook", "ObjectCreated:Put", "in/a.jpg"),
         ("other", "ObjectCreated:Put", "in/a.jpg"),
         ("other", "ObjectCreated:Put", "in/a.png"),
@@ -101,11 +113,11 @@ def test_versions_have_events_of_their_own(world: World) -> None:
     s3.put_bucket_notification_configuration(**at, NotificationConfiguration=document)
     found = s3.get_bucket_notification_configuration(**at)
     assert {name: found[name] for name in document} == document
-    world.store.events.clear()
+    QUEUED.clear()
     version = s3.put_object(**at, Key="k", Body=b"")["VersionId"]
     s3.delete_object(**at, Key="k")
     s3.delete_object(**at, Key="k", VersionId=version)
-    events = [json.loads(event.record) for event in world.store.events]
+    events = [json.loads(event.record) for event in QUEUED]
     names = ["ObjectCreated:Put", "ObjectRemoved:DeleteMarkerCreated", "ObjectRemoved:Delete"]
     assert [event["eventName"] for event in events] == names
     ids = [event["s3"]["object"]["versionId"] for event in events]

@@ -14,7 +14,7 @@ import pytest
 from iam.model import canonical_id
 from node.errors import QuorumLost
 from tests.contract.test_s3_configuration import refused, tag_set
-from tests.fakes.s3_world import GUEST, GUEST_ARN, FakeSettings, World, client_of, listening
+from tests.fakes.s3_world import GUEST_ARN, FakeSettings, World, client_of, listening
 
 DENIED = ("AccessDenied", 403)
 
@@ -110,8 +110,7 @@ def test_where_a_request_comes_from(proxies: tuple[str, ...], said: str, inside:
 
 def test_an_explicit_deny_wins(world: World, s3: Any, guest: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
-    world.identity.guest_actions = {"s3:GetObject"}
-    try:
+    with world.guest_allowed("s3:GetObject"):
         assert guest.get_object(**name)["Body"].read() == b"content"
         for principal in ("*", {"AWS": GUEST_ARN}, {"CanonicalUser": canonical_id("guest")}):
             put(
@@ -125,8 +124,6 @@ def test_an_explicit_deny_wins(world: World, s3: Any, guest: Any, bucket: str) -
         put(s3, bucket, statement(bucket, "s3:*", {"AWS": GUEST_ARN}, Effect="Deny"))
         assert refused(guest.get_object, **name) == DENIED
         assert s3.get_object(**name)["Body"].read() == b"content"  # nobody locks root out
-    finally:
-        world.identity.guest_actions = set()
 
 
 def test_conditions_on_tags(s3: Any, guest: Any, bucket: str) -> None:
@@ -162,7 +159,7 @@ def test_denied_wrong_and_unavailable_are_three_things(
     """A node that cannot know the bucket's policy says neither yes nor no."""
     put(s3, bucket, statement(bucket, "s3:GetObject"))
     name = {"Bucket": bucket, "Key": "k"}
-    wrong = client_of(world, GUEST, "wrong")
+    wrong = client_of(world, world.guest_key[0], "wrong")
     assert refused(wrong.get_object, **name) == ("SignatureDoesNotMatch", 403)
     world.store.failure = QuorumLost("the drives are away")
     try:

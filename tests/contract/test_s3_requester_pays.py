@@ -20,9 +20,8 @@ from node.s3.operations.table import IMPLEMENTED
 from node.s3.types import Level
 from tests.contract.test_iam_botocore import document
 from tests.contract.test_s3_configuration import refused
-from tests.fakes.query_world import QueryWorld
 from tests.fakes.s3_model import check_answer
-from tests.fakes.s3_world import listening
+from tests.fakes.s3_world import World, listening
 
 DENIED = ("AccessDenied", 403)
 PAYS = {"RequestPayer": "requester"}
@@ -47,7 +46,7 @@ def set_payer(owner: Any, payer: str) -> None:
 @pytest.fixture(scope="module")
 def callers() -> Iterator[Callers]:
     """The bucket's policy lets everybody do everything; its owner has set that requesters pay."""
-    world = QueryWorld()
+    world = World()
 
     def client(key: str = "", secret: str = "", version: Any = "s3v4") -> Any:
         found = world.client("s3", key, secret, config=Config(signature_version=version))
@@ -56,7 +55,7 @@ def callers() -> Iterator[Callers]:
 
     def account(name: str) -> tuple[str, str]:
         deadline = world.clock.monotonic() + 10
-        made = world.in_loop(world.identities.changes.create_account(name, deadline=deadline))
+        made = world.in_loop(world.identity.changes.create_account(name, deadline=deadline))
         return made.access_keys[0].id, made.access_keys[0].secret
 
     with listening(world):

@@ -13,9 +13,8 @@ import pytest
 from iam.signer import presign, sign_headers
 from node.s3.operations.table import IMPLEMENTED
 from node.s3.types import Operation
-from tests.fakes.query_world import QueryWorld
 from tests.fakes.s3_abuse import BUCKET, KEY, Asker, Case, good, ids
-from tests.fakes.s3_world import ROOT, ROOT_SECRET, listening
+from tests.fakes.s3_world import ROOT, ROOT_SECRET, World, listening
 
 # A form is signed in its fields (test_s3_forms.py), and a preflight never is.
 SIGNED = [row for row in IMPLEMENTED if row.method != "OPTIONS" and row.name != "PostObject"]
@@ -74,16 +73,15 @@ class Stage:
 
 @pytest.fixture(scope="module")
 def stage() -> Iterator[Stage]:
-    world = QueryWorld()
-    world.documents.delay_s = 0.0
+    world = World()
     with listening(world):
         asker = Asker("127.0.0.1", world.port, ROOT, ROOT_SECRET)
         iam = world.client("iam")
         iam.create_user(UserName="guest")
         made = iam.create_access_key(UserName="guest")["AccessKey"]
         by = world.clock.monotonic() + 10
-        root = world.in_loop(world.identities.credential(ROOT, deadline=by)).caller
-        session, token = world.in_loop(world.identities.sessions.of_caller(root, -1, deadline=by))
+        root = world.in_loop(world.identity.credential(ROOT, deadline=by)).caller
+        session, token = world.in_loop(world.identity.sessions.of_caller(root, -1, deadline=by))
         yield Stage(
             asker,
             asker.prepare(),

@@ -31,9 +31,8 @@ from node.model.objects import BodyResult, ByteRange, Conditions, NewObject, Obj
 from node.objects.store import ObjectStore
 from node.protocol.record import Record
 from node.shards.bodies import BytesBody
+from tests.fakes.checksums import checksum
 from tests.fakes.cluster_world import simulate
-from tests.fakes.memory_store import MemoryStore, checksum
-from tests.fakes.virtual_time import LoopClock, run_virtual
 
 Story = Callable[["Caller"], Awaitable[None]]
 
@@ -77,22 +76,11 @@ class Caller:
         return await self.put("b", key, BytesBody(data), options.pop("new", NewObject()), **options)
 
 
-@pytest.fixture(params=["fake", "real"])
-def tell(request: pytest.FixtureRequest) -> Callable[[Story], None]:
-    def run(story: Story) -> None:
-        if request.param == "fake":
-
-            async def main() -> None:
-                await story(Caller(MemoryStore(LoopClock().now)))
-
-            run_virtual(main())
-        else:
-            simulate(lambda world: world.on(2, lambda objects, _: story(Caller(objects))))
-
-    return run
+def run(story: Story) -> None:
+    simulate(lambda world: world.on(2, lambda objects, _: story(Caller(objects))))
 
 
-def test_buckets(tell: Callable[[Story], None]) -> None:
+def test_buckets() -> None:
     async def story(store: Caller) -> None:
         assert await store.list_buckets() == ()
         for missing in (store.head_bucket, store.delete_bucket, store.list_objects):
@@ -114,10 +102,10 @@ def test_buckets(tell: Callable[[Story], None]) -> None:
         with pytest.raises(NoSuchBucket):
             await store.write("k")
 
-    tell(story)
+    run(story)
 
 
-def test_an_object_is_what_was_put(tell: Callable[[Story], None]) -> None:
+def test_an_object_is_what_was_put() -> None:
     async def story(store: Caller) -> None:
         await store.create_bucket("b", "me")
         new = NewObject(
@@ -139,10 +127,10 @@ def test_an_object_is_what_was_put(tell: Callable[[Story], None]) -> None:
                 assert record.owner == "me"
             assert await store.read("k") == data
 
-    tell(story)
+    run(story)
 
 
-def test_ranges(tell: Callable[[Story], None]) -> None:
+def test_ranges() -> None:
     async def story(store: Caller) -> None:
         await store.create_bucket("b", "me")
         data = bytes(range(200))
@@ -168,10 +156,10 @@ def test_ranges(tell: Callable[[Story], None]) -> None:
         with pytest.raises(InvalidRange):
             await store.read("k", part_number=2)
 
-    tell(story)
+    run(story)
 
 
-def test_missing_keys_and_deletes(tell: Callable[[Story], None]) -> None:
+def test_missing_keys_and_deletes() -> None:
     async def story(store: Caller) -> None:
         await store.create_bucket("b", "me")
         for missing in (store.head, store.get):
@@ -189,10 +177,10 @@ def test_missing_keys_and_deletes(tell: Callable[[Story], None]) -> None:
         await store.write("k", b"2")
         assert await store.read("k") == b"2"
 
-    tell(story)
+    run(story)
 
 
-def test_conditions(tell: Callable[[Story], None]) -> None:
+def test_conditions() -> None:
     async def story(store: Caller) -> None:
         await store.create_bucket("b", "me")
         create, other = Conditions(if_none_match=("*",)), Conditions(if_match=("other",))
@@ -231,10 +219,10 @@ def test_conditions(tell: Callable[[Story], None]) -> None:
         with pytest.raises(NoSuchKey):
             await store.head("b", "k")
 
-    tell(story)
+    run(story)
 
 
-def test_copies(tell: Callable[[Story], None]) -> None:
+def test_copies() -> None:
     async def story(store: Caller) -> None:
         await store.create_bucket("b", "me")
         await store.create_bucket("c", "me")
@@ -260,13 +248,13 @@ def test_copies(tell: Callable[[Story], None]) -> None:
         with pytest.raises(PreconditionFailed):
             await store.copy("b", "k", "c", "k2", conditions=Conditions(if_none_match=("*",)))
 
-    tell(story)
+    run(story)
 
 
 KEYS = ["a", "a-b", "a/", "a/1", "a/2/x", "a/2/y", "b/1", "b/2", "c", "é/1", "\U0001f600"]
 
 
-def test_lists(tell: Callable[[Story], None]) -> None:
+def test_lists() -> None:
     async def story(store: Caller) -> None:
         await store.create_bucket("b", "me")
         for key in KEYS:
@@ -308,7 +296,7 @@ def test_lists(tell: Callable[[Story], None]) -> None:
             record.mtime_ns,
         )
 
-    tell(story)
+    run(story)
 
 
 async def upload(store: Caller, key: str, *parts: bytes, **new: Any) -> tuple[str, list[Any]]:
@@ -325,7 +313,7 @@ def chosen(infos: list[Any]) -> tuple[CompletedPart, ...]:
     return tuple(CompletedPart(number=info.number, etag=info.etag) for info in infos)
 
 
-def test_multipart(tell: Callable[[Story], None]) -> None:
+def test_multipart() -> None:
     async def story(store: Caller) -> None:
         await store.create_bucket("b", "me")
         big, tail = b"1" * MIN_PART_BYTES, b"tail"
@@ -373,10 +361,10 @@ def test_multipart(tell: Callable[[Story], None]) -> None:
         seam = ByteRange(first=MIN_PART_BYTES - 2, last=MIN_PART_BYTES + 1)
         assert await store.read("k", byte_range=seam) == b"11ta"
 
-    tell(story)
+    run(story)
 
 
-def test_part_numbers_with_gaps(tell: Callable[[Story], None]) -> None:
+def test_part_numbers_with_gaps() -> None:
     async def story(store: Caller) -> None:
         await store.create_bucket("b", "me")
         info = await store.create_upload("b", "k", NewObject())
@@ -390,10 +378,10 @@ def test_part_numbers_with_gaps(tell: Callable[[Story], None]) -> None:
         with pytest.raises(InvalidRange):
             await store.read("k", part_number=2)
 
-    tell(story)
+    run(story)
 
 
-def test_small_parts_aborts_and_conditions_of_uploads(tell: Callable[[Story], None]) -> None:
+def test_small_parts_aborts_and_conditions_of_uploads() -> None:
     async def story(store: Caller) -> None:
         await store.create_bucket("b", "me")
         upload_id, infos = await upload(store, "k", b"small", b"parts")
@@ -415,7 +403,7 @@ def test_small_parts_aborts_and_conditions_of_uploads(tell: Callable[[Story], No
         assert (await store.list_uploads("b")).uploads == ()
         assert await store.read("k") == b"there"
 
-    tell(story)
+    run(story)
 
 
 @pytest.mark.parametrize(
@@ -429,7 +417,7 @@ def test_small_parts_aborts_and_conditions_of_uploads(tell: Callable[[Story], No
         ("SHA256", "COMPOSITE"),
     ],
 )
-def test_checksums_of_uploads(tell: Callable[[Story], None], algorithm: str, kind: str) -> None:
+def test_checksums_of_uploads(algorithm: str, kind: str) -> None:
     async def story(store: Caller) -> None:
         await store.create_bucket("b", "me")
         info = await store.create_upload(
@@ -456,10 +444,10 @@ def test_checksums_of_uploads(tell: Callable[[Story], None], algorithm: str, kin
         )
         assert done.checksums == {algorithm: want}
 
-    tell(story)
+    run(story)
 
 
-def test_lists_of_uploads(tell: Callable[[Story], None]) -> None:
+def test_lists_of_uploads() -> None:
     async def story(store: Caller) -> None:
         await store.create_bucket("b", "me")
         ids: dict[str, list[str]] = {}
@@ -501,10 +489,10 @@ def test_lists_of_uploads(tell: Callable[[Story], None]) -> None:
         with pytest.raises(NoSuchBucket):
             await store.list_uploads("nowhere")
 
-    tell(story)
+    run(story)
 
 
-def test_copied_parts(tell: Callable[[Story], None]) -> None:
+def test_copied_parts() -> None:
     async def story(store: Caller) -> None:
         await store.create_bucket("b", "me")
         data = bytes(range(256)) * 300
@@ -525,10 +513,10 @@ def test_copied_parts(tell: Callable[[Story], None]) -> None:
         await store.complete_upload("b", "k", info.upload_id, chosen([part]), checksums={})
         assert await store.read("k") == data[100:70_001]
 
-    tell(story)
+    run(story)
 
 
-def test_a_body_that_fails_leaves_what_was_there(tell: Callable[[Story], None]) -> None:
+def test_a_body_that_fails_leaves_what_was_there() -> None:
     class Broken(BytesBody):
         async def finish(self) -> BodyResult:
             raise CodedError("BadDigest", "not what was announced")
@@ -541,4 +529,4 @@ def test_a_body_that_fails_leaves_what_was_there(tell: Callable[[Story], None]) 
                 await store.put("b", "k", Broken(bytes(size)), NewObject())
         assert await store.read("k") == b"there"
 
-    tell(story)
+    run(story)

@@ -21,28 +21,27 @@ from iam import mfa
 from node import limits
 from tests.contract.test_iam_botocore import ACCOUNT, checked_answers, code_of, document, trust
 from tests.fakes.issuer import Issuer
-from tests.fakes.query_world import QueryWorld
-from tests.fakes.s3_world import listening
+from tests.fakes.s3_world import World, listening
 
 SIGV4 = Config(signature_version="s3v4")  # else this client presigns by version 2
 CREDENTIALS = ("AccessKeyId", "SecretAccessKey", "SessionToken")
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[QueryWorld]:
-    with checked_answers(), listening(QueryWorld()) as found:
+def world() -> Iterator[World]:
+    with checked_answers(), listening(World()) as found:
         yield found
 
 
 @pytest.fixture(scope="module")
-def iam(world: QueryWorld) -> Any:
+def iam(world: World) -> Any:
     return world.client("iam")
 
 
 @pytest.fixture
-def ahead(world: QueryWorld) -> Iterator[QueryWorld]:
+def ahead(world: World) -> Iterator[World]:
     yield world
-    world.shifted.ahead_s = 0.0
+    world.iam_clock.ahead_s = 0.0
 
 
 def session_of(answer: dict[str, Any]) -> list[str]:
@@ -58,7 +57,7 @@ def status_of(url: str) -> tuple[int, str]:
 
 
 # ---- session tokens ----------------------------------------------------------------------------------
-def test_a_session_opens_what_its_user_may_until_it_ends(world: QueryWorld, iam: Any) -> None:
+def test_a_session_opens_what_its_user_may_until_it_ends(world: World, iam: Any) -> None:
     iam.create_user(UserName="ann")
     iam.attach_user_policy(UserName="ann", PolicyArn="arn:aws:iam::aws:policy/AmazonS3FullAccess")
     key = iam.create_access_key(UserName="ann")["AccessKey"]
@@ -103,22 +102,22 @@ def test_a_session_opens_what_its_user_may_until_it_ends(world: QueryWorld, iam:
     assert code_of(s3.list_buckets) == ("InvalidToken", 400), "it ends with the key behind it"
 
 
-def test_a_session_ends_by_time(ahead: QueryWorld) -> None:
+def test_a_session_ends_by_time(ahead: World) -> None:
     sts = ahead.client("sts")
     session = session_of(sts.get_session_token(DurationSeconds=900))
     s3 = ahead.client("s3", *session, SIGV4)
     s3.create_bucket(Bucket="by-time")
     url = s3.generate_presigned_url("list_objects_v2", Params={"Bucket": "by-time"}, ExpiresIn=3600)
     assert status_of(url)[0] == 200
-    ahead.shifted.ahead_s = 899.0
+    ahead.iam_clock.ahead_s = 899.0
     s3.list_buckets()
-    ahead.shifted.ahead_s = 901.0
+    ahead.iam_clock.ahead_s = 901.0
     status, text = status_of(url)
     assert status == 400 and "<Code>ExpiredToken</Code>" in text
 
 
 # ---- second factors ----------------------------------------------------------------------------------
-def test_a_code_opens_what_a_key_alone_does_not(ahead: QueryWorld, iam: Any) -> None:
+def test_a_code_opens_what_a_key_alone_does_not(ahead: World, iam: Any) -> None:
     """The policy of everybody's handbook: without a second factor nothing but getting one."""
     name = {"UserName": "mia"}
     iam.create_user(**name)
@@ -141,7 +140,7 @@ def test_a_code_opens_what_a_key_alone_does_not(ahead: QueryWorld, iam: Any) -> 
     secret = base64.b32decode(device["Base32StringSeed"])
 
     def code(steps: int = 0) -> str:
-        return mfa.code_at(secret, int(ahead.shifted.now() // mfa.STEP_S) + steps)
+        return mfa.code_at(secret, int(ahead.iam_clock.now() // mfa.STEP_S) + steps)
 
     def codes(first: int) -> dict[str, str]:
         return {"AuthenticationCode1": code(first), "AuthenticationCode2": code(first + 1)}
@@ -156,7 +155,7 @@ def test_a_code_opens_what_a_key_alone_does_not(ahead: QueryWorld, iam: Any) -> 
     assert own.list_virtual_mfa_devices(AssignmentStatus="Unassigned")["VirtualMFADevices"] == []
     assert code_of(iam.delete_virtual_mfa_device, **serial) == ("DeleteConflict", 409)
 
-    ahead.shifted.ahead_s += 90.0
+    ahead.iam_clock.ahead_s += 90.0
     given = {**serial, "TokenCode": code()}
     session = session_of(sts.get_session_token(**given))
     s3 = ahead.client("s3", *session)
@@ -176,15 +175,15 @@ def test_a_code_opens_what_a_key_alone_does_not(ahead: QueryWorld, iam: Any) -> 
     asked = {"RoleArn": role["Arn"], "RoleSessionName": "job"}
     assert code_of(sts.assume_role, **asked) == refused
     ahead.client("sts", *session).assume_role(**asked)
-    ahead.shifted.ahead_s += 301.0
+    ahead.iam_clock.ahead_s += 301.0
     s3.list_buckets()
     assert code_of(ahead.client("sts", *session).assume_role, **asked) == refused
     sts.assume_role(**asked, **serial, TokenCode=code())
 
     # Who has the key alone cannot try all codes: after some wrong ones even the right one has to wait.
-    ahead.shifted.ahead_s += 90.0
+    ahead.iam_clock.ahead_s += 90.0
     own.resync_mfa_device(**name, **serial, **codes(5))
-    ahead.shifted.ahead_s += 90.0
+    ahead.iam_clock.ahead_s += 90.0
     right = code(6)
     other = f"{(int(right) + 500_000) % 1_000_000:06}"
     for _ in range(limits.MAX_MFA_FAILURES):
@@ -202,10 +201,10 @@ def test_a_code_opens_what_a_key_alone_does_not(ahead: QueryWorld, iam: Any) -> 
 
 
 # ---- accounts ---------------------------------------------------------------------------------------
-def test_accounts_share_nothing_but_what_both_sides_allow(world: QueryWorld, iam: Any) -> None:
+def test_accounts_share_nothing_but_what_both_sides_allow(world: World, iam: Any) -> None:
     def account(name: str) -> tuple[str, str, str]:
         created = world.in_loop(
-            world.identities.changes.create_account(name, deadline=world.clock.monotonic() + 10)
+            world.identity.changes.create_account(name, deadline=world.clock.monotonic() + 10)
         )
         key = created.access_keys[0]
         return created.id, key.id, key.secret
@@ -276,10 +275,10 @@ def test_accounts_share_nothing_but_what_both_sides_allow(world: QueryWorld, iam
     # Nobody else's identities, and nothing that concerns the cluster.
     assert code_of(red_iam.get_user, UserName="ann") == ("NoSuchEntity", 404)
     caller = world.in_loop(
-        world.identities.credential(red_key[0], deadline=world.clock.monotonic() + 10)
+        world.identity.credential(red_key[0], deadline=world.clock.monotonic() + 10)
     ).caller
-    assert world.identities.allows(caller, "iam:GetUser", "*", {})
-    assert not world.identities.allows(caller, "admin:GetCluster", "*", {})
+    assert world.identity.allows(caller, "iam:GetUser", "*", {})
+    assert not world.identity.allows(caller, "admin:GetCluster", "*", {})
 
     # A role lets the other account in.
     blue_iam.put_user_policy(UserName="sam", PolicyName="a", PolicyDocument=document("sts:*"))
@@ -314,7 +313,7 @@ def web_role(iam: Any, issuer: Issuer) -> str:
     return str(role["Arn"])
 
 
-def test_a_web_identity_takes_on_a_role(world: QueryWorld, issuer: Issuer, web_role: str) -> None:
+def test_a_web_identity_takes_on_a_role(world: World, issuer: Issuer, web_role: str) -> None:
     sts = world.client("sts", config=Config(signature_version=UNSIGNED))
     asked = {"RoleArn": web_role, "RoleSessionName": "build"}
     given = sts.assume_role_with_web_identity(**asked, WebIdentityToken=issuer.token())
@@ -356,7 +355,7 @@ def test_a_web_identity_takes_on_a_role(world: QueryWorld, issuer: Issuer, web_r
         assert found == expected, (token, found)
 
 
-def test_tags_of_a_session(world: QueryWorld, iam: Any, issuer: Issuer, web_role: str) -> None:
+def test_tags_of_a_session(world: World, iam: Any, issuer: Issuer, web_role: str) -> None:
     """A token brings them, or who asks; the role's trust policy lets them in, and other policies ask for them."""
     (provider,) = iam.list_open_id_connect_providers()["OpenIDConnectProviderList"]
     issued = {"Federated": provider["Arn"]}
@@ -418,7 +417,7 @@ def test_tags_of_a_session(world: QueryWorld, iam: Any, issuer: Issuer, web_role
         may.append("sts:TagSession")
 
 
-def test_transitive_tags_go_on_to_the_next_role(world: QueryWorld, iam: Any) -> None:
+def test_transitive_tags_go_on_to_the_next_role(world: World, iam: Any) -> None:
     may = trust({"AWS": ACCOUNT}, ["sts:AssumeRole", "sts:TagSession"])
     of_red = {"StringEquals": {"aws:PrincipalTag/Team": "red"}}
     statement = {"Effect": "Allow", "Action": ["s3:*", "sts:*"], "Resource": "*"}
@@ -448,7 +447,7 @@ def test_transitive_tags_go_on_to_the_next_role(world: QueryWorld, iam: Any) -> 
 
 
 def test_new_keys_of_an_issuer_are_noticed_and_its_silence_costs_nothing(
-    world: QueryWorld, issuer: Issuer, web_role: str, monkeypatch: pytest.MonkeyPatch
+    world: World, issuer: Issuer, web_role: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sts = world.client("sts")
     asked = {"RoleArn": web_role, "RoleSessionName": "build"}

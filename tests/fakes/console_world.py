@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import httpx
-import structlog
 
 from iam.sigv4 import encode_pairs, sign_headers
 from node import limits
@@ -20,8 +19,8 @@ from node.iam_api.local_client import LocalIamClient
 from node.identity.openid import TokenVerifier
 from node.runtime.http import fetch
 from node.s3.app import create_app
-from tests.fakes.memory_store import MemoryStore
-from tests.fakes.s3_world import FakeHealth, FakeMetrics
+from tests.fakes.local_store import LocalStore
+from tests.fakes.s3_world import FakeHealth, FakeMetrics, log_into
 from tests.fakes.s3_world import FakeSettings as S3Settings
 from tests.fakes.virtual_time import LoopClock, SeededRng
 from tests.unit.identity_world import REGION, ROOT_PASSWORD, ROOT_USER
@@ -330,7 +329,7 @@ class Console:
     def __init__(self, identities: Identities | None = None, number: int = 1) -> None:
         self.identities = identities or Identities()
         self.clock = ShiftedClock()
-        self.store = MemoryStore(self.clock.now)
+        self.store = LocalStore(LoopClock(), self.identities.identity(number))
         self.view = FakeView()
         self.migrations = FakeMigrations()
         self.metrics = Sheds()
@@ -361,12 +360,8 @@ class Console:
             SeededRng(number),
             FakeSettings(),
             self.guard,
-            log=structlog.wrap_logger(None, processors=[self._keep]),
+            log=log_into(self.logged),
         )
-
-    def _keep(self, logger: Any, method: str, event: Any) -> Any:
-        self.logged.append({**event, "level": method})
-        raise structlog.DropEvent
 
     def client(self, address: str = "192.0.2.1") -> httpx.AsyncClient:
         transport = httpx.ASGITransport(

@@ -1,4 +1,4 @@
-"""The S3 face on real sockets over a store in memory, with real signatures: for tests of the face."""
+"""The S3, IAM and STS APIs on a loopback port, with the real IAM service and object store over in-memory drives."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ import json
 import ssl
 import threading
 from collections import Counter
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Coroutine, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, TypeVar
 
 import boto3
@@ -17,148 +18,27 @@ import structlog
 import uvloop
 from botocore.config import Config
 
-from iam import sigv4
-from iam.document import Document
-from iam.errors import AuthError
-from iam.evaluate import CompiledPolicy, Decision, Request, evaluate, load
-from iam.ids import ResolvedPrincipals
-from iam.model import Ids, canonical_id
 from node.guard.guard import Guard
 from node.http.server import HttpServer
+from node.iam_api.api import QueryApi
+from node.identity.key_usage import KeyUsageTracker
+from node.identity.openid import TokenVerifier
+from node.identity.service import Identity
 from node.observe.recent import RingBuffer, TracedRequest
+from node.runtime.http import fetch
 from node.runtime.system import SystemClock, SystemRng
 from node.s3.app import S3App, create_app
 from node.s3.errors import refusal
-from tests.fakes.memory_store import MemoryStore
+from tests.fakes.cluster_world import ClusterWorld
+from tests.fakes.local_store import LocalStore
 from tests.fakes.s3_model import check_answer
+from tests.unit import identity_world
 
 T = TypeVar("T")
 
 ROOT, ROOT_SECRET = "rootkey", "root-secret-key"
-GUEST, GUEST_SECRET = "guestkey", "guest-secret-key"
 GUEST_ARN = "arn:aws:iam::000000000000:user/guest"
-
-
-@dataclass(frozen=True)
-class FakeCaller:
-    access_key: str
-    name: str
-    is_root: bool
-    anonymous: bool
-    speaks_for_owner: bool = True
-
-    @property
-    def owner(self) -> str:
-        return "root" if self.is_root else self.name
-
-
-@dataclass(frozen=True)
-class FakeAuthenticated:
-    caller: FakeCaller
-    verification: sigv4.Verified | None
-    auth: sigv4.Authentication
-
-
-class FakeServiceRoles:
-    """There are no roles."""
-
-    async def find(self, arn: str, *, deadline: float) -> str:
-        return ""
-
-    async def assume(self, identifier: str, *, deadline: float) -> Any:
-        return None
-
-
-@dataclass
-class FakeIdentity:
-    """Root may do all; the guest only what `guest_actions` says; real SigV4 for both."""
-
-    region: str = "us-east-1"
-    now_s: Any = None
-    guest_actions: set[str] = field(default_factory=set)
-    asked: list[tuple[str, str, str]] = field(default_factory=list)
-    failure: BaseException | None = None
-
-    async def authenticate(
-        self, parts: sigv4.RequestParts, *, deadline: float
-    ) -> FakeAuthenticated:
-        if self.failure is not None:
-            raise self.failure
-        auth = sigv4.parse(parts)
-        if not auth.signed:
-            return FakeAuthenticated(FakeCaller("", "anonymous", False, True), None, auth)
-        secret = {ROOT: ROOT_SECRET, GUEST: GUEST_SECRET}.get(auth.access_key)
-        if secret is None:
-            raise AuthError("InvalidAccessKeyId", "The AWS Access Key Id does not exist.")
-        verified = sigv4.verify(auth, parts, secret, now_s=self.now_s(), region=self.region)
-        root = auth.access_key == ROOT
-        caller = FakeCaller(auth.access_key, "admin" if root else "guest", root, False)
-        return FakeAuthenticated(caller, verified, auth)
-
-    async def authenticate_form(
-        self, fields: Mapping[str, str], *, deadline: float
-    ) -> tuple[FakeAuthenticated, sigv4.PostPolicy | None]:
-        auth = sigv4.parse_post_form(fields)
-        if not auth.access_key:
-            return FakeAuthenticated(FakeCaller("", "anonymous", False, True), None, auth), None
-        secret = {ROOT: ROOT_SECRET, GUEST: GUEST_SECRET}.get(auth.access_key)
-        if secret is None:
-            raise AuthError("InvalidAccessKeyId", "The AWS Access Key Id does not exist.")
-        policy = sigv4.verify_post_policy(fields, secret, self.now_s(), region=self.region)
-        root = auth.access_key == ROOT
-        caller = FakeCaller(auth.access_key, "admin" if root else "guest", root, False)
-        return FakeAuthenticated(caller, None, auth), policy
-
-    def decide(
-        self,
-        caller: Any,
-        action: str,
-        resource_arn: str,
-        context: dict[str, Any],
-        *,
-        resource_policy: CompiledPolicy | None = None,
-        owner: str = "",
-    ) -> Decision:
-        self.asked.append((caller.name, action, resource_arn))
-        if caller.is_root:
-            return Decision.ALLOW
-        policies = [resource_policy] if resource_policy is not None else []
-        principal = ""
-        if not caller.anonymous:
-            principal = GUEST_ARN
-            if self.guest_actions:
-                statement = {
-                    "Effect": "Allow", "Action": sorted(self.guest_actions), "Resource": "*"
-                }  # fmt: skip
-                policies.append(load(json.dumps({"Statement": [statement]})))
-        return evaluate(
-            policies,
-            Request(
-                action, resource_arn, context, principal, canonical_id=canonical_id(caller.name)
-            ),
-        )
-
-    @property
-    def service_roles(self) -> FakeServiceRoles:
-        return FakeServiceRoles()
-
-    async def principals_of(self, document: Document, *, deadline: float) -> ResolvedPrincipals:
-        return ResolvedPrincipals((), ())
-
-    def has_minio_policy(self, caller: Any) -> bool:
-        return False
-
-    def check_dialect_level(self) -> None:
-        pass
-
-    def policy_shown(self, text: str, principals: Ids) -> str:
-        return text
-
-    async def name_of(self, wanted: str, *, deadline: float) -> str:
-        return {canonical_id(name): name for name in ("root", "guest")}.get(wanted, "")
-
-    def account_of(self, owner: str) -> str:
-        return "000000000000"
+_CONFIG = Config(retries={"max_attempts": 0}, connect_timeout=10, read_timeout=30)
 
 
 class FakeMetrics:
@@ -230,25 +110,34 @@ class FakeSettings:
     memory_limit_bytes: int = 512 << 20
 
 
+class ShiftedClock(SystemClock):
+    """A system clock that tests can set ahead."""
+
+    ahead_s = 0.0
+
+    def now(self) -> float:
+        return super().now() + self.ahead_s
+
+
 class World:
-    """App and parts, not yet listening."""
+    """One node's S3 application and its parts. Use `listening` to serve it."""
 
     def __init__(
-        self,
-        settings: FakeSettings | None = None,
-        store: Callable[[Callable[[], float]], MemoryStore] = MemoryStore,
-        identity: Any = None,
+        self, settings: FakeSettings | None = None, cluster: type[ClusterWorld] = ClusterWorld
     ) -> None:
-        self.clock = SystemClock()
-        self.rng = SystemRng()
+        self.clock, self.rng = SystemClock(), SystemRng()
+        self.iam_clock = ShiftedClock()
         self.settings = settings or FakeSettings()
-        self.store = store(self.clock.now)
-        self.identity = identity or FakeIdentity(region=self.settings.region, now_s=self.clock.now)
+        self.identities = identity_world.World(nodes=1, clock=self.iam_clock)
+        self.identities.store.delay_s = 0.0
+        self.identity = root_identity(self.identities, self.settings.region)
+        self.store = LocalStore(self.clock, self.identity, cluster)
         self.metrics = FakeMetrics()
         self.health = FakeHealth()
         self.logged: list[dict[str, Any]] = []
-        self.log = structlog.wrap_logger(None, processors=[self._keep])
+        self.log = log_into(self.logged)
         self.trace: RingBuffer[TracedRequest] = RingBuffer(100)
+        guard = Guard(self.clock, self.rng)
         self.app: S3App = create_app(
             lambda: self.store,
             lambda: self.identity,
@@ -257,50 +146,119 @@ class World:
             self.rng,
             self.settings,
             self.health,
-            Guard(self.clock, self.rng),
+            guard,
             log=self.log,
             trace=self.trace,
+        )
+        self.app.query = QueryApi(
+            lambda: self.identity,
+            TokenVerifier(fetch, guard, self.iam_clock),
+            guard,
+            self.metrics,
+            self.iam_clock,
+            self.rng,
+            log=self.log,
         )
         self.port = 0
         self.loop: asyncio.AbstractEventLoop | None = None
 
+    @property
+    def url(self) -> str:
+        return f"http://127.0.0.1:{self.port}"
+
+    def deadline(self) -> float:
+        return self.clock.monotonic() + 30
+
     def in_loop(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run something on the loop that serves, for a test that has none."""
-        assert self.loop is not None, "only while listening"
+        """Runs a coroutine on the server's event loop and returns its result."""
+        assert self.loop is not None, "the server is not listening"
         return asyncio.run_coroutine_threadsafe(work, self.loop).result(30)
 
-    def _keep(self, logger: Any, method: str, event: Any) -> Any:
-        self.logged.append({**event, "level": method})
+    def client(
+        self,
+        service: str,
+        key: str = ROOT,
+        secret: str = ROOT_SECRET,
+        token: str | None = None,
+        config: Config | None = None,
+    ) -> Any:
+        """Returns a boto3 client. An S3 client also checks every response against botocore's model."""
+        client = boto3.client(
+            service,
+            endpoint_url=self.url,
+            aws_access_key_id=key,
+            aws_secret_access_key=secret,
+            aws_session_token=token,
+            region_name=identity_world.REGION,
+            config=_CONFIG if config is None else _CONFIG.merge(config),
+        )
+        client.meta.events.register("before-parse.s3", check_answer)
+        return client
+
+    @cached_property
+    def guest_key(self) -> tuple[str, str]:
+        """The access key and secret of the user `guest`, who is created on first use and has no permissions."""
+        iam = self.client("iam")
+        iam.create_user(UserName="guest")
+        key = iam.create_access_key(UserName="guest")["AccessKey"]
+        return key["AccessKeyId"], key["SecretAccessKey"]
+
+    @contextmanager
+    def guest_allowed(self, *actions: str) -> Iterator[None]:
+        """Gives `guest` an inline policy that allows the actions on all resources."""
+        assert self.guest_key
+        iam, name = self.client("iam"), {"UserName": "guest", "PolicyName": "test"}
+        statement = {"Effect": "Allow", "Action": actions, "Resource": "*"}
+        document = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+        iam.put_user_policy(**name, PolicyDocument=document)
+        try:
+            yield
+        finally:
+            iam.delete_user_policy(**name)
+
+
+def root_identity(identities: identity_world.World, region: str = "us-east-1") -> Identity:
+    """Returns an IAM service whose root credentials are ROOT and ROOT_SECRET."""
+    clock, replica = identities.clock, identities.node(1).replica
+    uses = KeyUsageTracker(identities.store, clock)
+    return Identity(
+        ROOT, ROOT_SECRET, region, replica, identity_world.KEKS, clock, SystemRng(), uses
+    )
+
+
+def log_into(events: list[dict[str, Any]]) -> Any:
+    """Returns a logger that appends its events to the list."""
+
+    def keep(_logger: Any, method: str, event: Any) -> Any:
+        events.append({**event, "level": method})
         raise structlog.DropEvent
+
+    return structlog.wrap_logger(None, processors=[keep])
 
 
 @contextmanager
 def listening(world: World, tls: ssl.SSLContext | None = None) -> Iterator[World]:
-    """`world` on a port of the loopback, its loop (uvloop, as in production) in a thread of its own."""
-    loop = world.loop = uvloop.new_event_loop()
+    """Serves `world` on a free loopback port from another thread, on uvloop as in production."""
     server = HttpServer(world.app, "127.0.0.1", 0, refusal=refusal, tls=tls)
-    thread = threading.Thread(target=loop.run_forever, daemon=True)
-    thread.start()
-    asyncio.run_coroutine_threadsafe(server.start(), loop).result(10)
-    world.port = server.port
-    try:
-        yield world
-    finally:
-        asyncio.run_coroutine_threadsafe(server.stop(2.0), loop).result(20)
-        loop.call_soon_threadsafe(loop.stop)
-        thread.join(10)
-        loop.close()
+
+    async def start() -> None:
+        world.store.start()
+        await server.start()
+
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        loop = world.loop = runner.get_loop()
+        thread = threading.Thread(target=loop.run_forever, daemon=True)
+        thread.start()
+        try:
+            world.in_loop(start())
+            world.port = server.port
+            yield world
+        finally:
+            world.in_loop(server.stop(2.0))
+            loop.call_soon_threadsafe(loop.stop)
+            thread.join(10)
 
 
 def client_of(world: World, key: str = ROOT, secret: str = ROOT_SECRET, **config: Any) -> Any:
-    """boto3, which holds each answer against its model on the way."""
-    client = boto3.client(
-        "s3",
-        endpoint_url=f"http://127.0.0.1:{world.port}",
-        aws_access_key_id=key,
-        aws_secret_access_key=secret,
-        region_name="us-east-1",
-        config=Config(retries={"max_attempts": 0}, connect_timeout=10, read_timeout=30, **config),
-    )
-    client.meta.events.register("before-parse.s3", check_answer)
-    return client
+    """Returns an S3 client with the given botocore options."""
+    return world.client("s3", key, secret, config=Config(**config))
