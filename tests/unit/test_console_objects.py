@@ -8,7 +8,7 @@ import httpx
 import pytest
 
 from iam.model import canonical_id, owner_shown
-from node.buckets.access_log import TARGET
+from node.buckets.access_log import TARGET, Target, target_setting
 from node.protocol import record as records
 from tests.fakes.console_world import Console
 from tests.unit.test_console_doors import allow, user
@@ -153,7 +153,7 @@ async def test_who_has_a_folder_of_a_bucket_finds_the_bucket(console: Console) -
 
 
 async def test_what_is_done_here_is_in_the_buckets_access_log(console: Console) -> None:
-    await configure(console, **{TARGET: "photos"})
+    await configure(console, **{TARGET: target_setting(Target("photos", "log/"))})
     client = await user(console, "ann", allow("s3:GetObject", KEYS_ARN))
     assert (await client.get(OBJECT)).status_code == 200
     assert (await client.delete(OBJECT)).status_code == 403
