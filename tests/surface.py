@@ -32,8 +32,8 @@ from node.config.options import VARIABLES
 from node.iam_api.actions import ACTIONS
 from node.observe.metrics import Metrics
 from node.s3.operations.table import CONTROL, IMPLEMENTED
-from tests.fakes.console_world import Console
-from tests.fakes.s3_world import World
+from tests.fakes.console_server import Console
+from tests.fakes.s3_server import S3TestServer
 
 ROOT = Path(__file__).resolve().parents[1]
 FILE = ROOT / "tests" / "golden" / "surface.txt"
@@ -66,7 +66,7 @@ def surface() -> Surface:
         "admin API": dict(_admin(Console().app.openapi())),
         "pages without a signature": {
             route.path: tuple(sorted(route.methods))
-            for route in World().app.routes
+            for route in S3TestServer().app.routes
             if isinstance(route, APIRoute)
         },
         "metrics": dict(_metrics()),

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.fakes.s3_abuse import Asker, destroys, odd_paths, query_cases, rows
+from tests.fakes.invalid_requests import RawClient, destroys, odd_paths, query_cases, rows
 
 from .dev_cluster import CREDENTIALS, DevCluster
 
@@ -23,7 +23,7 @@ def world() -> Iterator[DevCluster]:
 def test_no_request_causes_a_server_error(world: DevCluster) -> None:
     address = urlsplit(world.s3_url(1))
     assert address.hostname is not None and address.port is not None
-    asker = Asker(address.hostname, address.port, CREDENTIALS.user, CREDENTIALS.password)
+    asker = RawClient(address.hostname, address.port, CREDENTIALS.user, CREDENTIALS.password)
     for row in rows():
         if not row.implemented:
             continue

@@ -23,7 +23,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
-from tests.contract import encryption_story, object_lock_story, versioning_story
+from tests.contract import encryption_scenario, object_lock_scenario, versioning_scenario
 
 from .dev_cluster import CREDENTIALS, DevCluster
 from .snapshots import connect
@@ -239,15 +239,15 @@ def test_lists_page_by_page(world: DevCluster, bucket: str) -> None:
 
 
 def test_encryption(world: DevCluster, bucket: str) -> None:
-    encryption_story.tell(world.client(1), world.client(3), bucket)
+    encryption_scenario.tell(world.client(1), world.client(3), bucket)
 
 
 def test_versions(world: DevCluster, bucket: str) -> None:
-    versioning_story.tell(world.client(2), world.client(4), bucket)
+    versioning_scenario.tell(world.client(2), world.client(4), bucket)
 
 
 def test_object_lock(world: DevCluster) -> None:
-    object_lock_story.tell(world.client(1), world.client(3), "locked-bucket")
+    object_lock_scenario.tell(world.client(1), world.client(3), "locked-bucket")
 
 
 def test_objects_expire(world: DevCluster, bucket: str) -> None:

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from tests.compat.browser import browser_story
-from tests.fakes.s3_world import World, client_of, listening
+from tests.fakes.s3_server import S3TestServer, client_of, listening
 
 
 @pytest.mark.timeout(240)
 def test_a_page_uploads_by_a_form_and_by_fetch(tmp_path: Path) -> None:
-    with listening(World()) as world:
+    with listening(S3TestServer()) as world:
         browser_story(client_of(world, signature_version="s3v4"), tmp_path / "profile")

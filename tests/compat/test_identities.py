@@ -13,20 +13,20 @@ import pytest
 
 from tests.compat.tool import CLIENTS
 from tests.contract.test_iam_botocore import document, trust
-from tests.fakes.s3_world import ROOT, ROOT_SECRET, World, listening
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
 
 pytestmark = pytest.mark.timeout(240)
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[World]:
+def world() -> Iterator[S3TestServer]:
     if not (CLIENTS / "aws").exists():
         pytest.skip("scripts/test-setup.sh could not get the AWS CLI")
-    with listening(World()) as found:
+    with listening(S3TestServer()) as found:
         yield found
 
 
-def test_a_user_takes_on_a_role_for_a_job(world: World, tmp_path: Path) -> None:
+def test_a_user_takes_on_a_role_for_a_job(world: S3TestServer, tmp_path: Path) -> None:
     def aws(
         *arguments: str,
         key: str = ROOT,

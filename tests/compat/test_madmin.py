@@ -10,7 +10,7 @@ import pytest
 
 from tests.cluster.dev_cluster import CREDENTIALS, DevCluster
 from tests.compat.installing import from_go
-from tests.fakes.foreign_archives import iam_archive
+from tests.fakes.minio_archives import iam_archive
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 STORY = Path(__file__).with_name("madmin_story.go")

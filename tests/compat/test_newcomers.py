@@ -17,7 +17,7 @@ from tests.compat.browser import browser_story
 from tests.compat.cluster import HEALTHY, ONE_DARK, cluster
 from tests.compat.installing import from_debian, from_npm, from_pypi
 from tests.compat.tool import MIB, Tool, base_environ, content, same
-from tests.contract import encryption_story, object_lock_story, versioning_story
+from tests.contract import encryption_scenario, object_lock_scenario, versioning_scenario
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.full]
 HERE = Path(__file__).parent
@@ -48,10 +48,13 @@ def test_s3fs_pandas_and_pyarrow(world: DevCluster, tmp_path: Path) -> None:
 def test_boto3(world: DevCluster) -> None:
     """What it is used for beside plain objects, at two nodes in turns."""
     here, there = world.client(1), world.client(3)
-    for story, bucket in ((versioning_story, "boto-versions"), (encryption_story, "boto-secrets")):
+    for story, bucket in (
+        (versioning_scenario, "boto-versions"),
+        (encryption_scenario, "boto-secrets"),
+    ):
         here.create_bucket(Bucket=bucket)
         story.tell(here, there, bucket)
-    object_lock_story.tell(here, there, "boto-locked")
+    object_lock_scenario.tell(here, there, "boto-locked")
     data = content(23 * MIB, 1)
     here.upload_fileobj(io.BytesIO(data), "boto-secrets", "large")
     back = io.BytesIO()

@@ -20,13 +20,13 @@ from botocore.config import Config
 
 from tests.cluster.dev_cluster import ROOT
 from tests.compat.installing import from_debian
-from tests.fakes.s3_world import (
+from tests.fakes.s3_server import (
     ROOT as KEY,
 )
-from tests.fakes.s3_world import (
+from tests.fakes.s3_server import (
     ROOT_SECRET,
     FakeSettings,
-    World,
+    S3TestServer,
     listening,
 )
 
@@ -61,14 +61,14 @@ def configuration(directory: Path, port: int, upstream: int) -> str:
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[World]:
-    with listening(World(FakeSettings(trusted_proxies=("127.0.0.1/32",)))) as found:
+def world() -> Iterator[S3TestServer]:
+    with listening(S3TestServer(FakeSettings(trusted_proxies=("127.0.0.1/32",)))) as found:
         yield found
 
 
 @pytest.fixture(scope="module")
 def proxy(
-    world: World, tmp_path_factory: pytest.TempPathFactory
+    world: S3TestServer, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[tuple[str, Path, httpx.Client]]:
     """Its address, the certificate to trust, and a client that does."""
     program = from_debian("nginx", "nginx") / "usr/sbin/nginx"
@@ -113,7 +113,7 @@ def s3(proxy: tuple[str, Path, httpx.Client]) -> Any:
 
 @pytest.mark.parametrize("page", PAGES)
 def test_pages_of_the_node_are_closed_to_strangers(
-    world: World, proxy: tuple[str, Path, httpx.Client], page: str
+    world: S3TestServer, proxy: tuple[str, Path, httpx.Client], page: str
 ) -> None:
     assert httpx.get(f"http://127.0.0.1:{world.port}{page}").status_code == 200
     spelled = page.replace("e", "%65", 1).replace("l", "%6c", 1)
@@ -138,7 +138,7 @@ def test_buckets_of_such_names_are_open(
 
 
 def test_what_clients_send_comes_through(
-    world: World, proxy: tuple[str, Path, httpx.Client], s3: Any
+    world: S3TestServer, proxy: tuple[str, Path, httpx.Client], s3: Any
 ) -> None:
     s3.create_bucket(Bucket="through")
     told = {"with_line": "1", "with.dot": "2", "long": "x" * 1900}

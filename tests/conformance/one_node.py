@@ -14,7 +14,7 @@ from botocore.exceptions import ClientError
 from iam import directory, policies
 from iam.model import Directory
 from tests.fakes.cluster_world import ClusterWorld
-from tests.fakes.s3_world import World, client_of, listening
+from tests.fakes.s3_server import S3TestServer, client_of, listening
 
 MASTER_KEY = "main"  # that clients may name for SSE-KMS
 
@@ -22,43 +22,43 @@ MASTER_KEY = "main"  # that clients may name for SSE-KMS
 class OneNode:
     """`owner` and `other` are S3 clients of two accounts. `nobody` sends unsigned requests."""
 
-    def __init__(self, face: World) -> None:
-        self.face = face
-        self.cluster = face.store.cluster
-        self.url = face.url
+    def __init__(self, server: S3TestServer) -> None:
+        self.server = server
+        self.cluster = server.store.cluster
+        self.url = server.url
         self._numbers = itertools.count(1)
         self._filled: dict[tuple[str, ...], str] = {}
         self.account_ids: dict[str, str] = {}
         self.keys = {name: self._account(name) for name in ("owner", "other")}
         self.owner: Any = self.client("owner")
         self.other: Any = self.client("other")
-        self.nobody: Any = client_of(face, signature_version=UNSIGNED)
+        self.nobody: Any = client_of(server, signature_version=UNSIGNED)
 
     def _account(self, name: str) -> tuple[str, str]:
         """(access key, secret)"""
-        making = self.face.identity.changes.create_account(name, deadline=self.face.deadline())
-        account = self.face.in_loop(making)
+        making = self.server.identity.changes.create_account(name, deadline=self.server.deadline())
+        account = self.server.in_loop(making)
         self.account_ids[name] = account.id
         (key,) = account.access_keys
         return key.id, key.secret
 
     def user(self, account: str) -> Any:
         """The client of a new user of the account, whose own policies let it do everything."""
-        identity, name = self.face.identity, f"user-{next(self._numbers)}"
+        identity, name = self.server.identity, f"user-{next(self._numbers)}"
         key = identity.changes.new_key()
 
         def add(found: Directory) -> Directory:
             found = directory.add_user(found, name, now_s=key.created_s)
             return policies.attach(directory.add_access_key(found, name, key), "admin", user=name)
 
-        by = self.face.deadline()
-        self.face.in_loop(
+        by = self.server.deadline()
+        self.server.in_loop(
             identity.changes.change_within(self.account_ids[account], add, deadline=by)
         )
-        return client_of(self.face, key.id, key.secret)
+        return client_of(self.server, key.id, key.secret)
 
     def client(self, account: str, **config: Any) -> Any:
-        return client_of(self.face, *self.keys[account], **config)
+        return client_of(self.server, *self.keys[account], **config)
 
     def new_name(self) -> str:
         """Of a bucket that nobody made yet."""
@@ -93,6 +93,8 @@ def refused(call: Callable[..., Any], **arguments: Any) -> tuple[int, str]:
 
 @contextmanager
 def running(kind: type[ClusterWorld] = ClusterWorld) -> Iterator[OneNode]:
-    with listening(World(cluster=kind)) as face:
-        face.in_loop(face.identity.changes.create_master_key(MASTER_KEY, deadline=face.deadline()))
-        yield OneNode(face)
+    with listening(S3TestServer(cluster=kind)) as server:
+        server.in_loop(
+            server.identity.changes.create_master_key(MASTER_KEY, deadline=server.deadline())
+        )
+        yield OneNode(server)

@@ -201,7 +201,7 @@ def test_signed_links(node: OneNode) -> None:
 
     def status(method: str, age_s: float = 0.0, **changed: str) -> int:
         key, secret = node.keys["owner"]
-        made_s = node.face.clock.now() - age_s
+        made_s = node.server.clock.now() - age_s
         link = presign(method, host, path, (), key, secret, "us-east-1", made_s, 600)
         for old, new in changed.items():
             link = link.replace(f"{old}=600", f"{old}={new}")

@@ -10,7 +10,7 @@ import pytest
 from botocore.handlers import validate_bucket_name
 
 from tests.conformance.one_node import OneNode, refused
-from tests.fakes.s3_world import client_of
+from tests.fakes.s3_server import client_of
 
 
 @pytest.mark.parametrize(
@@ -37,7 +37,7 @@ def test_names_that_are_refused(node: OneNode, name: str) -> None:
 
 
 def test_a_bucket_without_a_name(node: OneNode) -> None:
-    connection = http.client.HTTPConnection("127.0.0.1", node.face.port, timeout=10)
+    connection = http.client.HTTPConnection("127.0.0.1", node.server.port, timeout=10)
     connection.request("PUT", "/")
     answer = connection.getresponse()
     assert (answer.status, b"MethodNotAllowed" in answer.read()) == (405, True)
@@ -82,7 +82,7 @@ def test_who_sees_which_buckets(node: OneNode, s3: Any) -> None:
     assert all(one["CreationDate"] > a_day_ago for one in shown)
     assert not mine & {one["Name"] for one in node.other.list_buckets()["Buckets"]}
     key, secret = node.keys["owner"]
-    unknown, wrong = client_of(node.face, "unknown", secret), client_of(node.face, key, "wrong")
+    unknown, wrong = client_of(node.server, "unknown", secret), client_of(node.server, key, "wrong")
     assert refused(unknown.list_buckets) == (403, "InvalidAccessKeyId")
     assert refused(wrong.list_buckets) == (403, "SignatureDoesNotMatch")
 

@@ -21,7 +21,7 @@ DATA = b"bar"
 def ask(node: OneNode, path: str, data: bytes = DATA, **changed: str | None) -> tuple[int, str]:
     """(status, error code) of a signed PUT. `changed`: headers as they are sent, `_` for a dash; None: left out."""
     said = {name.replace("_", "-"): value for name, value in changed.items()}
-    host = {"host": f"127.0.0.1:{node.face.port}"}
+    host = {"host": f"127.0.0.1:{node.server.port}"}
     bare, _, asked = path.partition("?")
     query = [(asked, "")] if asked else []
     host |= {n: v for n, v in said.items() if v is not None and n.startswith("x-amz-")}
@@ -30,7 +30,7 @@ def ask(node: OneNode, path: str, data: bytes = DATA, **changed: str | None) -> 
     )
     headers: dict[str, str | None] = {**host, **signed, "content-length": str(len(data))}
     headers |= said
-    connection = http.client.HTTPConnection("127.0.0.1", node.face.port, timeout=30)
+    connection = http.client.HTTPConnection("127.0.0.1", node.server.port, timeout=30)
     connection.putrequest("PUT", path, skip_host=True, skip_accept_encoding=True)
     for name, value in headers.items():
         if value is not None:
@@ -93,7 +93,7 @@ def test_who_may_not_write_is_not_told_to_go_on(node: OneNode) -> None:
     bucket = node.bucket_with_lists()
 
     def first_status() -> str:
-        with socket.create_connection(("127.0.0.1", node.face.port), timeout=30) as connection:
+        with socket.create_connection(("127.0.0.1", node.server.port), timeout=30) as connection:
             head = f"PUT /{bucket}/k HTTP/1.1\r\nHost: s3\r\nContent-Length: 123\r\n"
             connection.sendall(f"{head}Expect: 100-continue\r\n\r\n".encode())
             return connection.recv(1000).decode().split()[1]

@@ -11,7 +11,7 @@ import pytest
 
 from tests.conformance.one_node import refused
 from tests.conformance.uploads import Json, Upload
-from tests.fakes.s3_world import World, listening
+from tests.fakes.s3_server import S3TestServer, listening
 
 GONE, THERE = (404, "NoSuchEntity"), (409, "EntityAlreadyExists")
 DENIED = (403, "AccessDenied")
@@ -32,13 +32,13 @@ TRUST = json.dumps(
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[World]:
-    with listening(World()) as found:
+def world() -> Iterator[S3TestServer]:
+    with listening(S3TestServer()) as found:
         yield found
 
 
 @pytest.fixture
-def keys(world: World, request: pytest.FixtureRequest) -> tuple[str, str]:
+def keys(world: S3TestServer, request: pytest.FixtureRequest) -> tuple[str, str]:
     """Of an account that is new."""
     name = f"a{abs(hash(request.node.name)) % 10**12}"
     by = world.clock.monotonic() + 10
@@ -47,7 +47,7 @@ def keys(world: World, request: pytest.FixtureRequest) -> tuple[str, str]:
 
 
 @pytest.fixture
-def iam(world: World, keys: tuple[str, str]) -> Any:
+def iam(world: S3TestServer, keys: tuple[str, str]) -> Any:
     return world.client("iam", *keys)
 
 
@@ -244,7 +244,7 @@ def test_managed_policies(iam: Any) -> None:
 class Shop:
     """A bucket of an account, and a user of the account without any permission."""
 
-    def __init__(self, world: World, keys: tuple[str, str], iam: Any) -> None:
+    def __init__(self, world: S3TestServer, keys: tuple[str, str], iam: Any) -> None:
         self.iam, self.owner = iam, world.client("s3", *keys)
         self.arn = made(iam, "user", "u")["Arn"]
         key = iam.create_access_key(UserName="u")["AccessKey"]
@@ -260,7 +260,7 @@ class Shop:
 
 
 @pytest.fixture
-def shop(world: World, keys: tuple[str, str], iam: Any) -> Shop:
+def shop(world: S3TestServer, keys: tuple[str, str], iam: Any) -> Shop:
     return Shop(world, keys, iam)
 
 

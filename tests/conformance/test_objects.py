@@ -164,7 +164,7 @@ def test_more_than_a_page(node: OneNode) -> None:
     keys = ["0/", *(f"0/{number}" for number in range(1000)), "1999", "1999#", "1999+", "2000"]
 
     async def fill() -> None:
-        put, until = node.face.store.put, asyncio.get_running_loop().time() + 60
+        put, until = node.server.store.put, asyncio.get_running_loop().time() + 60
         for few in range(0, len(keys), 50):
             await asyncio.gather(
                 *(
@@ -173,7 +173,7 @@ def test_more_than_a_page(node: OneNode) -> None:
                 )
             )
 
-    node.face.in_loop(fill())
+    node.server.in_loop(fill())
     for version in ("list_objects", "list_objects_v2"):
         pages = list(s3.get_paginator(version).paginate(Bucket=bucket))
         assert [len(page["Contents"]) for page in pages] == [1000, 5]

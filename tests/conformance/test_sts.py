@@ -11,7 +11,7 @@ import pytest
 from tests.conformance.one_node import refused
 from tests.conformance.test_iam import DENIED, TRUST, keys, policy, world
 from tests.conformance.uploads import Json
-from tests.fakes.s3_world import World
+from tests.fakes.s3_server import S3TestServer
 
 __all__ = ["keys", "world"]  # fixtures
 
@@ -22,7 +22,7 @@ BOTH = [*PUT, *GET]
 class Stage:
     """A bucket of an account, and a role of the account that anybody may take on."""
 
-    def __init__(self, world: World, keys: tuple[str, str]) -> None:
+    def __init__(self, world: S3TestServer, keys: tuple[str, str]) -> None:
         self._world, self._keys = world, keys
         self.iam, self.owner = world.client("iam", *keys), world.client("s3", *keys)
         self.bucket = f"stage-{keys[0].lower()}"
@@ -56,7 +56,7 @@ class Stage:
 
 
 @pytest.fixture
-def stage(world: World, keys: tuple[str, str]) -> Iterator[Stage]:
+def stage(world: S3TestServer, keys: tuple[str, str]) -> Iterator[Stage]:
     yield Stage(world, keys)
 
 

@@ -8,25 +8,25 @@ from typing import Any
 import pytest
 from botocore import UNSIGNED
 
-from tests.fakes.s3_world import World, client_of, listening
+from tests.fakes.s3_server import S3TestServer, client_of, listening
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[World]:
-    with listening(World()) as found:
+def world() -> Iterator[S3TestServer]:
+    with listening(S3TestServer()) as found:
         yield found
 
 
 @pytest.fixture(scope="module")
-def s3(world: World) -> Any:
+def s3(world: S3TestServer) -> Any:
     return client_of(world)
 
 
 @pytest.fixture(scope="module")
-def guest(world: World) -> Any:
+def guest(world: S3TestServer) -> Any:
     return client_of(world, *world.guest_key)
 
 
 @pytest.fixture(scope="module")
-def nobody(world: World) -> Any:
+def nobody(world: S3TestServer) -> Any:
     return client_of(world, signature_version=UNSIGNED)

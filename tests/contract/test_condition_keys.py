@@ -31,7 +31,7 @@ from iam.patterns import normal_key
 from node.runtime.tls import Certificates
 from tests.contract.test_iam_botocore import code_of
 from tests.fakes.authority import Authority
-from tests.fakes.s3_world import ROOT, ROOT_SECRET, World, listening
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
 
 DENIED = ("AccessDenied", 403)
 ADMIN = "arn:aws:iam::aws:policy/AdministratorAccess"
@@ -41,7 +41,7 @@ ANYBODY = {"Effect": "Allow", "Principal": "*", "Action": ["sts:AssumeRole", "st
 class Clients:
     """Of one node that speaks TLS; `s3`, `iam` and `sts` are those of a user who may all."""
 
-    def __init__(self, world: World, ca: Path) -> None:
+    def __init__(self, world: S3TestServer, ca: Path) -> None:
         self.world, self._ca = world, str(ca)
         self.trusted = ssl.create_default_context(cafile=self._ca)
         root = self.client("iam", ROOT, ROOT_SECRET)
@@ -74,8 +74,8 @@ class Clients:
 @pytest.fixture(scope="module")
 def clients(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clients]:
     authority = Authority(tmp_path_factory.mktemp("tls"))
-    with listening(World(), Certificates(authority.files()).context) as world:
-        assert isinstance(world, World)
+    with listening(S3TestServer(), Certificates(authority.files()).context) as world:
+        assert isinstance(world, S3TestServer)
         yield Clients(world, authority.ca)
 
 

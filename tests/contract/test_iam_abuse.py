@@ -21,7 +21,7 @@ from node.guard.policy import ADMIN
 from node.iam_api.actions import ACTIONS, VERSIONS
 from node.iam_api.types import Action
 from tests.contract.test_iam_botocore import ACCOUNT, document, trust
-from tests.fakes.s3_world import ROOT, ROOT_SECRET, World
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer
 
 WRONG_VALUES = (
     "", " ", "-1", "0", "1.5", "true", "null", "x" * 3000, "é中🙂", "%", "../../etc/passwd", "'\"<&>;", "a\tb\0",
@@ -71,7 +71,7 @@ WRONG_FORMS = (
 class Asker:
     """Signs a form and hands it to the face; keeps what was said."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: S3TestServer) -> None:
         self.world = world
         self.said: list[str] = []
         self.secrets: set[str] = {ROOT_SECRET}
@@ -126,7 +126,7 @@ class Asker:
 @pytest.fixture
 async def asker(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Asker]:
     monkeypatch.setattr(limits, "IDENTITY_READ_MIN_INTERVAL_S", 0.0)
-    world = World()
+    world = S3TestServer()
     found = Asker(world)
     for action, *names in (
         ("CreateUser", "UserName"),

@@ -20,7 +20,7 @@ from node.iam_api.actions import ACTIONS, VERSIONS
 from node.iam_api.errors import Refused
 from node.iam_api.parameters import READERS
 from node.iam_api.responses import Entries
-from tests.fakes.s3_world import World, listening
+from tests.fakes.s3_server import S3TestServer, listening
 from tests.unit.identity_world import REGION
 
 MODELS = {name: botocore.session.get_session().get_service_model(name) for name in VERSIONS}
@@ -88,8 +88,8 @@ def checked_answers() -> Iterator[set[str]]:
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[World]:
-    with checked_answers() as asked, listening(World()) as found:
+def world() -> Iterator[S3TestServer]:
+    with checked_answers() as asked, listening(S3TestServer()) as found:
         yield found
     elsewhere = {name for name in ACTIONS if "MFA" in name or "WebIdentity" in name}
     elsewhere |= {"GetLoginProfile", "DeleteLoginProfile"}  # nobody has one
@@ -98,7 +98,7 @@ def world() -> Iterator[World]:
 
 
 @pytest.fixture
-def iam(world: World) -> Any:
+def iam(world: S3TestServer) -> Any:
     return world.client("iam")
 
 
@@ -151,7 +151,7 @@ def test_handlers_read_each_parameter_of_their_rows() -> None:
 
 
 # ---- stories ----------------------------------------------------------------------------------------
-def test_users_and_their_keys(world: World, iam: Any) -> None:
+def test_users_and_their_keys(world: S3TestServer, iam: Any) -> None:
     made = iam.create_user(UserName="ann", Path="/staff/")["User"]
     assert made["Arn"] == f"arn:aws:iam::{ACCOUNT}:user/staff/ann"
     assert iam.get_user(UserName="ann")["User"] == made
@@ -213,7 +213,7 @@ def test_lists_come_in_pages(iam: Any) -> None:
         iam.delete_user(UserName=name)
 
 
-def test_groups_give_their_policies(world: World, iam: Any) -> None:
+def test_groups_give_their_policies(world: S3TestServer, iam: Any) -> None:
     iam.create_group(GroupName="readers")
     iam.create_user(UserName="bob")
     iam.add_user_to_group(GroupName="readers", UserName="bob")
@@ -252,7 +252,7 @@ def test_groups_give_their_policies(world: World, iam: Any) -> None:
     iam.delete_user(UserName="bob")
 
 
-def test_a_renamed_user_keeps_what_it_has(world: World, iam: Any) -> None:
+def test_a_renamed_user_keeps_what_it_has(world: S3TestServer, iam: Any) -> None:
     made = iam.create_user(UserName="mary")["User"]
     iam.put_user_policy(UserName="mary", PolicyName="s3", PolicyDocument=document("s3:*"))
     iam.create_group(GroupName="crew")
@@ -342,7 +342,7 @@ def test_managed_policies_and_their_versions(iam: Any) -> None:
     assert code_of(iam.delete_policy, PolicyArn=built_in) == ("AccessDenied", 403)
 
 
-def test_a_role_is_taken_on_by_those_it_trusts(world: World, iam: Any) -> None:
+def test_a_role_is_taken_on_by_those_it_trusts(world: S3TestServer, iam: Any) -> None:
     iam.create_user(UserName="carl")
     key = iam.create_access_key(UserName="carl")["AccessKey"]
     sts = world.client("sts", key["AccessKeyId"], key["SecretAccessKey"])
@@ -393,7 +393,7 @@ def test_a_role_is_taken_on_by_those_it_trusts(world: World, iam: Any) -> None:
     assert code_of(sts.assume_role, **asked) == ("AccessDenied", 403)
 
 
-def test_a_boundary_holds_whatever_else_is_allowed(world: World, iam: Any) -> None:
+def test_a_boundary_holds_whatever_else_is_allowed(world: S3TestServer, iam: Any) -> None:
     limit = "arn:aws:iam::aws:policy/AmazonS3ReadOnlyAccess"
     shown = {
         "PermissionsBoundaryType": "PermissionsBoundaryPolicy", "PermissionsBoundaryArn": limit,
@@ -463,7 +463,7 @@ def test_a_boundary_holds_whatever_else_is_allowed(world: World, iam: Any) -> No
         iam.delete_user(UserName=name)
 
 
-def test_tags_are_kept_and_asked_for_by_policies(world: World, iam: Any) -> None:
+def test_tags_are_kept_and_asked_for_by_policies(world: S3TestServer, iam: Any) -> None:
     red = [{"Key": "team", "Value": "red"}]
     assert iam.create_user(UserName="tess", Tags=red)["User"]["Tags"] == red
     rule = document("s3:*", "arn:aws:s3:::${aws:PrincipalTag/team}*")
@@ -571,7 +571,7 @@ def test_the_account_is_summed_up(iam: Any) -> None:
 
 
 # ---- who may, and what is refused --------------------------------------------------------------------
-def test_actions_need_their_permission(world: World, iam: Any) -> None:
+def test_actions_need_their_permission(world: S3TestServer, iam: Any) -> None:
     iam.create_user(UserName="fred")
     key = iam.create_access_key(UserName="fred")["AccessKey"]
     fred = world.client("iam", key["AccessKeyId"], key["SecretAccessKey"])

@@ -63,23 +63,23 @@ class Operator:
             self.engine.objects,
             there.job_store,
             there.sources,
-            replace(node.face.app.services, webhooks=frozenset({"PRIMARY"})),
+            replace(node.server.app.services, webhooks=frozenset({"PRIMARY"})),
             lambda level: self.behind,
-            node.face.clock,
+            node.server.clock,
             create_key=there.create_key,
             wake=there.worker.wake,
         )
 
     def by(self) -> float:
-        return self.node.face.clock.monotonic() + 20
+        return self.node.server.clock.monotonic() + 20
 
     def caller(self) -> Any:
         key = self.node.keys["owner"][0]
-        identity = self.node.face.identity
-        return self.node.face.in_loop(identity.credential(key, deadline=self.by())).caller
+        identity = self.node.server.identity
+        return self.node.server.in_loop(identity.credential(key, deadline=self.by())).caller
 
     def do(self, work: Any) -> Any:
-        return self.node.face.in_loop(work)
+        return self.node.server.in_loop(work)
 
     def plan(self, bucket: str, target: str = "old") -> models.MigrationPlan:
         wanted = models.NewMigration(target=target, bucket=bucket)

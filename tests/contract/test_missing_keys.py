@@ -10,9 +10,9 @@ import pytest
 
 from node.s3.operations.table import IMPLEMENTED
 from node.s3.types import Level, Operation
-from tests.contract.test_s3_strangers import Keys, Stage
-from tests.fakes.s3_abuse import BUCKET, Asker, good, ids
-from tests.fakes.s3_world import ROOT, ROOT_SECRET, World, listening
+from tests.contract.test_s3_unauthorized import Keys, Stage
+from tests.fakes.invalid_requests import BUCKET, RawClient, good, ids
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
 
 ASKED = [row for row in IMPLEMENTED if row.level is Level.OBJECT and row.method != "OPTIONS"]
 MISSING = f"/{BUCKET}/missing"
@@ -22,9 +22,9 @@ OLD = (("versionId", "null"),)
 @pytest.fixture(scope="module")
 def stage() -> Iterator[Stage]:
     """`guest` may do everything with objects, and list none."""
-    world = World()
+    world = S3TestServer()
     with listening(world):
-        asker = Asker("127.0.0.1", world.port, ROOT, ROOT_SECRET)
+        asker = RawClient("127.0.0.1", world.port, ROOT, ROOT_SECRET)
         iam = world.client("iam")
         iam.create_user(UserName="guest")
         rules = [

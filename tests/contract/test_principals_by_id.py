@@ -11,25 +11,25 @@ import pytest
 from iam.model import canonical_id
 from node.s3.authorization.principals import PrincipalIdBackfill
 from tests.contract.test_iam_botocore import code_of
-from tests.fakes.s3_world import World, listening
+from tests.fakes.s3_server import S3TestServer, listening
 
 ANN = "arn:aws:iam::000000000000:user/ann"
 DENIED = ("AccessDenied", 403)
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[World]:
-    with listening(World()) as found:
-        assert isinstance(found, World)
+def world() -> Iterator[S3TestServer]:
+    with listening(S3TestServer()) as found:
+        assert isinstance(found, S3TestServer)
         yield found
 
 
 @pytest.fixture
-def iam(world: World) -> Any:
+def iam(world: S3TestServer) -> Any:
     return world.client("iam")
 
 
-def made(world: World, iam: Any, name: str) -> dict[str, str]:
+def made(world: S3TestServer, iam: Any, name: str) -> dict[str, str]:
     """The arguments of a client for a new user."""
     iam.create_user(UserName=name)
     key = iam.create_access_key(UserName=name)["AccessKey"]
@@ -51,14 +51,14 @@ def reading(bucket: str, arn: str) -> str:
 
 
 @pytest.fixture
-def bucket(world: World, request: pytest.FixtureRequest) -> str:
+def bucket(world: S3TestServer, request: pytest.FixtureRequest) -> str:
     s3, name = world.client("s3"), request.node.name.replace("_", "-")[:60]
     s3.create_bucket(Bucket=name)
     s3.put_object(Bucket=name, Key="k", Body=b"secret")
     return str(name)
 
 
-def test_a_bucket_s_policy(world: World, iam: Any, bucket: str) -> None:
+def test_a_bucket_s_policy(world: S3TestServer, iam: Any, bucket: str) -> None:
     s3, name = world.client("s3"), {"Bucket": bucket, "Key": "k"}
     missing = code_of(s3.put_bucket_policy, Bucket=bucket, Policy=reading(bucket, ANN))
     assert missing == ("MalformedPolicy", 400)
@@ -79,7 +79,7 @@ def test_a_bucket_s_policy(world: World, iam: Any, bucket: str) -> None:
 
 
 def test_what_is_stored_by_name_is_converted_when_it_is_read(
-    world: World, iam: Any, bucket: str
+    world: S3TestServer, iam: Any, bucket: str
 ) -> None:
     first = made(world, iam, "ann")
 
@@ -102,7 +102,7 @@ def test_what_is_stored_by_name_is_converted_when_it_is_read(
 
 
 def test_what_nobody_reads_is_converted_soon_after_a_start(
-    world: World, iam: Any, bucket: str
+    world: S3TestServer, iam: Any, bucket: str
 ) -> None:
     made(world, iam, "ann")
     conversion = PrincipalIdBackfill(world.store, world.identity)
@@ -123,7 +123,7 @@ def test_what_nobody_reads_is_converted_soon_after_a_start(
     removed(iam, "ann")
 
 
-def test_a_role_s_trust(world: World, iam: Any) -> None:
+def test_a_role_s_trust(world: S3TestServer, iam: Any) -> None:
     statement = {"Effect": "Allow", "Principal": {"AWS": ANN}, "Action": "sts:AssumeRole"}
     trust = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
     role = {"RoleName": "backup", "AssumeRolePolicyDocument": trust}
@@ -143,7 +143,9 @@ def test_a_role_s_trust(world: World, iam: Any) -> None:
     removed(iam, "ann")
 
 
-def test_sessions_without_a_second_factor_make_no_lasting_keys(world: World, iam: Any) -> None:
+def test_sessions_without_a_second_factor_make_no_lasting_keys(
+    world: S3TestServer, iam: Any
+) -> None:
     person = made(world, iam, "ann")
     iam.attach_user_policy(UserName="ann", PolicyArn="arn:aws:iam::aws:policy/AdministratorAccess")
     for who in ({}, person):
@@ -160,13 +162,13 @@ def test_sessions_without_a_second_factor_make_no_lasting_keys(world: World, iam
 EVERYTHING = "arn:aws:iam::aws:policy/AmazonS3FullAccess"
 
 
-def id_of(world: World, person: dict[str, str]) -> str:
+def id_of(world: S3TestServer, person: dict[str, str]) -> str:
     return str(world.client("s3", **person).list_buckets()["Owner"]["ID"])
 
 
 @pytest.mark.parametrize("by_name", [False, True])
 def test_what_a_user_owned_is_not_of_the_next_one_of_his_name(
-    world: World, iam: Any, by_name: bool
+    world: S3TestServer, iam: Any, by_name: bool
 ) -> None:
     """`by_name`: the first one owned by his name, as users do who were made beside nodes of an older version."""
     root, bucket = world.client("s3"), f"of-amy-{by_name}".lower()

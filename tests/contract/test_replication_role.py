@@ -10,9 +10,9 @@ import pytest
 
 from node.protocol.record import Record
 from node.s3.authorization.replication_role import ReplicationRole
-from tests.contract.test_deeds import Person
+from tests.contract.test_iam_audit import Person
 from tests.contract.test_iam_botocore import code_of
-from tests.fakes.s3_world import FakeSettings, World, listening
+from tests.fakes.s3_server import FakeSettings, S3TestServer, listening
 
 DENIED = ("AccessDenied", 403)
 HOME = "arn:aws:iam::000000000000"
@@ -24,8 +24,8 @@ BY_S3 = {
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[World]:
-    found = World(FakeSettings(replication_targets={"default": ""}))
+def world() -> Iterator[S3TestServer]:
+    found = S3TestServer(FakeSettings(replication_targets={"default": ""}))
     with listening(found):
         yield found
 
@@ -35,7 +35,7 @@ def text(**statement: Any) -> str:
 
 
 @pytest.fixture(scope="module")
-def role(world: World) -> str:
+def role(world: S3TestServer) -> str:
     iam = world.client("iam")
     made = iam.create_role(RoleName="copier", AssumeRolePolicyDocument=text(**BY_S3))
     return str(made["Role"]["Arn"])
@@ -49,7 +49,7 @@ def rules(role: str) -> dict[str, Any]:
     return {"Role": role, "Rules": [rule]}
 
 
-def bucket(world: World, name: str) -> dict[str, Any]:
+def bucket(world: S3TestServer, name: str) -> dict[str, Any]:
     s3 = world.client("s3")
     s3.create_bucket(Bucket=name)
     s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
@@ -57,7 +57,7 @@ def bucket(world: World, name: str) -> dict[str, Any]:
     return {"Bucket": name}
 
 
-def may_copy(world: World, name: str) -> bool:
+def may_copy(world: S3TestServer, name: str) -> bool:
     """What the sender of replicas asks of this bucket's only object."""
     judge = ReplicationRole(world.store, world.identity, world.clock)
 
@@ -69,7 +69,7 @@ def may_copy(world: World, name: str) -> bool:
     return world.in_loop(ask())
 
 
-def test_it_takes_the_permission_to_pass_the_role(world: World, role: str) -> None:
+def test_it_takes_the_permission_to_pass_the_role(world: S3TestServer, role: str) -> None:
     at, ann = bucket(world, "passed"), Person(world, "ann")
     put, configuration = ann.s3.put_bucket_replication, {"ReplicationConfiguration": rules(role)}
     ann.may("s3:*")
@@ -83,7 +83,7 @@ def test_it_takes_the_permission_to_pass_the_role(world: World, role: str) -> No
     assert may_copy(world, "passed")
 
 
-def test_the_roles_rights_count(world: World, role: str) -> None:
+def test_the_roles_rights_count(world: S3TestServer, role: str) -> None:
     at, iam, s3 = bucket(world, "judged"), world.client("iam"), world.client("s3")
     s3.put_bucket_replication(**at, ReplicationConfiguration=rules(role))
     assert not may_copy(world, "judged")
@@ -109,7 +109,7 @@ def test_the_roles_rights_count(world: World, role: str) -> None:
     assert may_copy(world, "judged")
 
 
-def test_what_was_stored_without_a_role_goes_on(world: World, role: str) -> None:
+def test_what_was_stored_without_a_role_goes_on(world: S3TestServer, role: str) -> None:
     at, s3 = bucket(world, "older"), world.client("s3")
     s3.put_bucket_replication(**at, ReplicationConfiguration=rules(role))
 

@@ -10,20 +10,28 @@ import pytest
 from node.model.checksums import ALGORITHMS
 from node.s3.types import Operation
 from tests.fakes.checksums import checksum
-from tests.fakes.s3_abuse import BUCKET, Asker, Case, checksum_cases, ids, odd_paths, rows
-from tests.fakes.s3_world import ROOT, ROOT_SECRET, FakeSettings, World, listening
+from tests.fakes.invalid_requests import (
+    BUCKET,
+    Case,
+    RawClient,
+    checksum_cases,
+    ids,
+    odd_paths,
+    rows,
+)
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, FakeSettings, S3TestServer, listening
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[World]:
+def world() -> Iterator[S3TestServer]:
     settings = FakeSettings(website_domain="web.s3.test", replication_targets={"default": ""})
-    with listening(World(settings)) as found:
+    with listening(S3TestServer(settings)) as found:
         yield found
 
 
 @pytest.fixture
-def asker(world: World) -> Iterator[Asker]:
-    found = Asker("127.0.0.1", world.port, ROOT, ROOT_SECRET)
+def asker(world: S3TestServer) -> Iterator[RawClient]:
+    found = RawClient("127.0.0.1", world.port, ROOT, ROOT_SECRET)
     world.logged.clear()
     yield found
     unforeseen = [line for line in world.logged if line["event"] == "unexpected error"]
@@ -31,13 +39,13 @@ def asker(world: World) -> Iterator[Asker]:
 
 
 @pytest.mark.parametrize("row", rows(), ids=ids)
-def test_an_operation_asked_wrongly_in_every_way(row: Operation, asker: Asker) -> None:
+def test_an_operation_asked_wrongly_in_every_way(row: Operation, asker: RawClient) -> None:
     asker.abuse(row)
     assert not asker.wrong, "\n".join(asker.wrong[:20])
     assert asker.asked > 20
 
 
-def test_odd_paths_and_methods(asker: Asker) -> None:
+def test_odd_paths_and_methods(asker: RawClient) -> None:
     asker.prepare()
     for case in odd_paths():
         asker.judge(case)
@@ -45,7 +53,7 @@ def test_odd_paths_and_methods(asker: Asker) -> None:
 
 
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
-def test_every_checksum_in_headers_and_trailers(algorithm: str, asker: Asker) -> None:
+def test_every_checksum_in_headers_and_trailers(algorithm: str, asker: RawClient) -> None:
     asker.prepare()
     right = checksum(algorithm, b"content")
     count = 0

@@ -12,11 +12,11 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from node.errors import QuorumLost
-from tests.fakes.s3_world import (
+from tests.fakes.s3_server import (
     ROOT,
     ROOT_SECRET,
     FakeSettings,
-    World,
+    S3TestServer,
     client_of,
     listening,
 )
@@ -55,7 +55,7 @@ TLS_ONLY = {
 def test_tls_that_ends_at_a_trusted_proxy_is_secure_transport(
     trusted: tuple[str, ...], told: str, served: bool
 ) -> None:
-    with listening(World(FakeSettings(trusted_proxies=trusted))) as world:
+    with listening(S3TestServer(FakeSettings(trusted_proxies=trusted))) as world:
         root, guest = client_of(world), client_of(world, *world.guest_key)
         root.create_bucket(Bucket="secure")
         root.put_object(Bucket="secure", Key="k", Body=b"x")
@@ -75,7 +75,7 @@ def test_tls_that_ends_at_a_trusted_proxy_is_secure_transport(
 
 def test_an_sdk_comes_again_when_it_was_told_to() -> None:
     """botocore's standard mode asks three times: within 0.2 s, unless x-amz-retry-after says later."""
-    with listening(World()) as world:
+    with listening(S3TestServer()) as world:
         client_of(world).create_bucket(Bucket="busy")
         patient = boto3.client(
             "s3",

@@ -27,14 +27,14 @@ from node.errors import QuorumLost
 from node.s3.operations.table import IMPLEMENTED, OPERATIONS
 from node.s3.types import Level
 from node.xml_writer import DECLARATION
-from tests.contract import encryption_story, versioning_story
+from tests.contract import encryption_scenario, versioning_scenario
 from tests.fakes.checksums import checksum
-from tests.fakes.s3_model import check_answer
-from tests.fakes.s3_world import (
+from tests.fakes.response_schema import check_response
+from tests.fakes.s3_server import (
     ROOT,
     ROOT_SECRET,
     FakeSettings,
-    World,
+    S3TestServer,
     client_of,
     listening,
 )
@@ -72,7 +72,7 @@ ODD_KEYS = [
 
 
 @pytest.fixture
-def bucket(world: World, s3: Any, request: pytest.FixtureRequest) -> str:
+def bucket(world: S3TestServer, s3: Any, request: pytest.FixtureRequest) -> str:
     name = "b-" + hashlib.sha256(request.node.name.encode()).hexdigest()[:20]
     s3.create_bucket(Bucket=name)
     return name
@@ -156,11 +156,11 @@ def test_optional_query_keys_are_those_of_the_model() -> None:
 def test_answers_that_the_model_lacks_are_noticed(
     headers: dict[str, str], body: bytes, wrong: str
 ) -> None:
-    """All clients of these tests hold what they are told against the model (tests/fakes/s3_model.py)."""
+    """All clients of these tests hold what they are told against the model (tests/fakes/response_schema.py)."""
     model = botocore.session.get_session().get_service_model("s3")
     answer = {"status_code": 200, "headers": headers, "body": body}
     try:
-        check_answer(model.operation_model("ListObjectsV2"), answer)
+        check_response(model.operation_model("ListObjectsV2"), answer)
     except AssertionError as error:
         assert wrong and wrong in str(error)
     else:
@@ -201,7 +201,7 @@ def test_list_buckets_is_paged(s3: Any) -> None:
 
 
 def test_another_region_is_refused_and_own_is_taken() -> None:
-    with listening(World(FakeSettings(region="eu-west-1"))) as world:
+    with listening(S3TestServer(FakeSettings(region="eu-west-1"))) as world:
         s3 = boto3.client(
             "s3",
             endpoint_url=f"http://127.0.0.1:{world.port}",
@@ -226,7 +226,7 @@ def test_another_region_is_refused_and_own_is_taken() -> None:
 
 
 def test_virtual_host_style_reaches_the_same_objects() -> None:
-    with listening(World(FakeSettings(domain="s3.test"))) as world:
+    with listening(S3TestServer(FakeSettings(domain="s3.test"))) as world:
         s3 = client_of(world)
         s3.create_bucket(Bucket="vhost")
         s3.put_object(Bucket="vhost", Key="health/live", Body=b"an object")
@@ -330,7 +330,7 @@ def test_checksums_of_all_algorithms(s3: Any, bucket: str, algorithm: str, strea
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == data
 
 
-def test_bodies_in_every_signed_form(world: World, bucket: str) -> None:
+def test_bodies_in_every_signed_form(world: S3TestServer, bucket: str) -> None:
     data = b"0123456789" * 30_000
     for config in (
         {"request_checksum_calculation": "when_required"},
@@ -450,7 +450,7 @@ def test_copy_with_its_directives_and_conditions(s3: Any, bucket: str) -> None:
     [("1.1", None), ("1.1", QuorumLost("too few drives")), ("1.0", None)],  # 1.0: many a proxy
 )
 def test_a_client_hears_that_its_copy_goes_on(
-    world: World,
+    world: S3TestServer,
     s3: Any,
     bucket: str,
     monkeypatch: pytest.MonkeyPatch,
@@ -530,11 +530,11 @@ def test_listings_page_and_group(s3: Any, bucket: str) -> None:
 
 
 def test_encryption(s3: Any, bucket: str) -> None:
-    encryption_story.tell(s3, s3, bucket)
+    encryption_scenario.tell(s3, s3, bucket)
 
 
 def test_versions(s3: Any, bucket: str) -> None:
-    versioning_story.tell(s3, s3, bucket)
+    versioning_scenario.tell(s3, s3, bucket)
 
 
 def test_delete_objects_reports_each_key(s3: Any, bucket: str) -> None:
@@ -682,7 +682,7 @@ def test_upload_part_copy(s3: Any, bucket: str) -> None:
 
 
 @pytest.mark.parametrize("config", [{}, {"signature_version": "s3v4"}], ids=["default", "v4"])
-def test_presigned_urls(world: World, bucket: str, config: dict[str, str]) -> None:
+def test_presigned_urls(world: S3TestServer, bucket: str, config: dict[str, str]) -> None:
     """Without a word about it boto3 presigns with version 2 in us-east-1."""
     signer = client_of(world, **config)
     name = {"Bucket": bucket, "Key": "p/ü +%"}
@@ -706,7 +706,7 @@ def test_presigned_urls(world: World, bucket: str, config: dict[str, str]) -> No
     ("claim", "status"), [("AAAAAA==", 200), ("AAAAAQ==", 400)], ids=["of nothing", "wrong"]
 )
 def test_a_url_signed_before_there_was_a_body(
-    world: World, bucket: str, claim: str, status: int
+    world: S3TestServer, bucket: str, claim: str, status: int
 ) -> None:
     """The JavaScript SDK puts the CRC32 of no body into such a URL; any other claim is held to."""
     host, query = f"127.0.0.1:{world.port}", [("x-amz-checksum-crc32", claim)]
@@ -720,7 +720,9 @@ def test_a_url_signed_before_there_was_a_body(
         assert error.code == status and b"<Code>BadDigest</Code>" in error.read()
 
 
-def test_denied_wrong_and_unavailable_are_three_things(world: World, s3: Any, bucket: str) -> None:
+def test_denied_wrong_and_unavailable_are_three_things(
+    world: S3TestServer, s3: Any, bucket: str
+) -> None:
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     with pytest.raises(ClientError) as error:
         client_of(world, ROOT, "wrong-secret").get_object(Bucket=bucket, Key="k")
@@ -748,7 +750,9 @@ def test_denied_wrong_and_unavailable_are_three_things(world: World, s3: Any, bu
 @pytest.mark.parametrize(
     "row", [row for row in OPERATIONS if not row.implemented], ids=lambda r: r.name
 )
-def test_what_is_not_done_says_so_by_name(world: World, s3: Any, bucket: str, row: Any) -> None:
+def test_what_is_not_done_says_so_by_name(
+    world: S3TestServer, s3: Any, bucket: str, row: Any
+) -> None:
     from botocore.auth import S3SigV4Auth
     from botocore.awsrequest import AWSRequest
     from botocore.credentials import Credentials

@@ -16,9 +16,9 @@ from botocore.exceptions import ClientError
 
 from iam.model import canonical_id
 from node.buckets.access_log import TARGET, PartitionDateSource, Target
-from tests.contract import object_lock_story
+from tests.contract import object_lock_scenario
 from tests.contract.test_s3_botocore import client_of, code_of
-from tests.fakes.s3_world import ROOT, ROOT_SECRET, World
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer
 
 
 @pytest.fixture
@@ -73,7 +73,7 @@ def test_tags_that_are_refused_change_nothing(s3: Any, bucket: str) -> None:
     assert refused(s3.put_object_tagging, **name, Tagging=tag_set()) == ("NoSuchKey", 404)
 
 
-def control_of(world: World, key: str = ROOT, secret: str = ROOT_SECRET) -> Any:
+def control_of(world: S3TestServer, key: str = ROOT, secret: str = ROOT_SECRET) -> Any:
     """A client of S3 Control. The account that it puts in front of the host needs no name service here."""
     client = boto3.client(
         "s3control",
@@ -92,7 +92,7 @@ def control_of(world: World, key: str = ROOT, secret: str = ROOT_SECRET) -> Any:
     return client
 
 
-def test_tags_of_a_bucket_by_s3_control(s3: Any, bucket: str, world: World) -> None:
+def test_tags_of_a_bucket_by_s3_control(s3: Any, bucket: str, world: S3TestServer) -> None:
     """So Terraform reads and writes them."""
     client = control_of(world)
     name = {"AccountId": "0" * 12, "ResourceArn": f"arn:aws:s3:::{bucket}"}
@@ -172,7 +172,7 @@ def test_cors_is_kept_and_checked(s3: Any, bucket: str) -> None:
     assert refused(s3.get_bucket_cors, Bucket=bucket) == missing
 
 
-def ask(world: World, method: str, path: str, **headers: str) -> tuple[int, dict[str, str]]:
+def ask(world: S3TestServer, method: str, path: str, **headers: str) -> tuple[int, dict[str, str]]:
     """(status, Access-Control headers without that prefix) of an unsigned request."""
     named = {name.replace("_", "-"): value for name, value in headers.items()}
     connection = http.client.HTTPConnection("127.0.0.1", world.port, timeout=10)
@@ -189,7 +189,9 @@ def ask(world: World, method: str, path: str, **headers: str) -> tuple[int, dict
         connection.close()
 
 
-def test_preflights_and_the_headers_of_what_follows(world: World, s3: Any, bucket: str) -> None:
+def test_preflights_and_the_headers_of_what_follows(
+    world: S3TestServer, s3: Any, bucket: str
+) -> None:
     path = f"/{bucket}/k"
     wants = {"Access_Control_Request_Method": "PUT"}
     assert ask(world, "OPTIONS", path, Origin="https://a.shop", **wants) == (403, {})
@@ -292,11 +294,11 @@ def test_the_smallest_size_for_transitions_reads_back(s3: Any, bucket: str) -> N
     )
 
 
-def test_object_lock(s3: Any, world: World) -> None:
-    object_lock_story.tell(s3, s3, "locked-bucket")
+def test_object_lock(s3: Any, world: S3TestServer) -> None:
+    object_lock_scenario.tell(s3, s3, "locked-bucket")
 
 
-def test_a_lock_needs_its_permissions(s3: Any, world: World) -> None:
+def test_a_lock_needs_its_permissions(s3: Any, world: S3TestServer) -> None:
     guest = client_of(world, *world.guest_key)
     at = {"Bucket": "guarded-bucket", "Key": "k"}
     s3.create_bucket(Bucket=at["Bucket"], ObjectLockEnabledForBucket=True)
@@ -315,7 +317,7 @@ def test_a_lock_needs_its_permissions(s3: Any, world: World) -> None:
         guest.delete_object(**named, BypassGovernanceRetention=True)
 
 
-def test_requests_to_a_bucket_with_an_access_log(s3: Any, bucket: str, world: World) -> None:
+def test_requests_to_a_bucket_with_an_access_log(s3: Any, bucket: str, world: S3TestServer) -> None:
     target = {"TargetBucket": bucket, "TargetPrefix": "log/"}
     setting = {"Bucket": bucket, "BucketLoggingStatus": {"LoggingEnabled": target}}
     assert "LoggingEnabled" not in s3.get_bucket_logging(Bucket=bucket)
@@ -346,7 +348,7 @@ def test_requests_to_a_bucket_with_an_access_log(s3: Any, bucket: str, world: Wo
     assert "after" not in world.store.access_lines[-1]
 
 
-def test_names_of_an_access_log(s3: Any, bucket: str, world: World) -> None:
+def test_names_of_an_access_log(s3: Any, bucket: str, world: S3TestServer) -> None:
     def target(**form: Any) -> dict[str, Any]:
         enabled = {"TargetBucket": bucket, "TargetPrefix": "log/", "TargetObjectKeyFormat": form}
         return {"Bucket": bucket, "BucketLoggingStatus": {"LoggingEnabled": enabled}}
@@ -377,7 +379,7 @@ def test_names_of_an_access_log(s3: Any, bucket: str, world: World) -> None:
 
 
 def test_an_access_log_goes_only_where_its_writer_may_write(
-    s3: Any, bucket: str, world: World
+    s3: Any, bucket: str, world: S3TestServer
 ) -> None:
     def setting(**target: Any) -> dict[str, Any]:
         enabled = {"TargetBucket": bucket, "TargetPrefix": "", **target}

@@ -16,11 +16,11 @@ from node.s3.authorization.acl import ALL_USERS
 from tests.contract.test_s3_configuration import refused
 from tests.contract.test_s3_policies import put, statement
 from tests.fakes.checksums import checksum
-from tests.fakes.s3_world import World, client_of
+from tests.fakes.s3_server import S3TestServer, client_of
 
 
 @pytest.fixture(scope="module")
-def s3(world: World) -> Any:
+def s3(world: S3TestServer) -> Any:
     return client_of(world, signature_version="s3v4")
 
 
@@ -152,7 +152,7 @@ def test_forms_that_are_refused_store_nothing(s3: Any, bucket: str) -> None:
     assert s3.list_multipart_uploads(Bucket=bucket).get("Uploads") is None
 
 
-def test_who_may_send_a_form(world: World, s3: Any, bucket: str) -> None:
+def test_who_may_send_a_form(world: S3TestServer, s3: Any, bucket: str) -> None:
     guest = client_of(world, *world.guest_key)
     assert code_of(send(guest, bucket, b"x")) == (403, "AccessDenied")
     put(s3, bucket, statement(bucket, "s3:PutObject", {"AWS": "000000000000"}))
@@ -193,7 +193,7 @@ def test_a_file_under_a_key_of_the_client(s3: Any, bucket: str, size: int) -> No
     assert got["Body"].read() == b"x" * size
 
 
-def test_forms_of_signature_version_2(world: World, bucket: str) -> None:
+def test_forms_of_signature_version_2(world: S3TestServer, bucket: str) -> None:
     """As boto3 makes them unless it is told otherwise."""
     form = client_of(world).generate_presigned_post(bucket, "k", ExpiresIn=60)
     url, fields = form["url"], form["fields"]

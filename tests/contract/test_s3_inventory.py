@@ -9,19 +9,19 @@ import pytest
 from botocore.exceptions import ClientError
 
 from node.limits import INVENTORIES_LISTED
-from tests.fakes.s3_world import World, client_of, listening
+from tests.fakes.s3_server import S3TestServer, client_of, listening
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[World]:
-    with listening(World()) as found:
+def world() -> Iterator[S3TestServer]:
+    with listening(S3TestServer()) as found:
         for bucket in ("photos", "reports"):
             client_of(found).create_bucket(Bucket=bucket)
         yield found
 
 
 @pytest.fixture
-def s3(world: World) -> Any:
+def s3(world: S3TestServer) -> Any:
     return client_of(world)
 
 
@@ -120,7 +120,7 @@ def test_an_id_names_its_own_document(s3: Any) -> None:
     assert refused(put, s3, configuration(), "weekly") == ("IdMismatch", 400)
 
 
-def test_a_report_goes_only_where_its_writer_may_write(s3: Any, world: World) -> None:
+def test_a_report_goes_only_where_its_writer_may_write(s3: Any, world: S3TestServer) -> None:
     guest = client_of(world, *world.guest_key)
     with world.guest_allowed("s3:PutInventoryConfiguration"):
         assert refused(put, guest, configuration()) == ("AccessDenied", 403)

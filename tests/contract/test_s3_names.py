@@ -14,11 +14,11 @@ import pytest
 from botocore.awsrequest import AWSPreparedRequest
 from botocore.config import Config
 
-from tests.fakes.s3_world import (
+from tests.fakes.s3_server import (
     ROOT,
     ROOT_SECRET,
     FakeSettings,
-    World,
+    S3TestServer,
     client_of,
     listening,
 )
@@ -28,12 +28,12 @@ NAMES = ("docs", "admin", "health", "metrics", "console", "minio", "redoc", "ope
 
 
 @pytest.fixture
-def world() -> Iterator[World]:
-    with listening(World(FakeSettings(domain=DOMAIN))) as found:
+def world() -> Iterator[S3TestServer]:
+    with listening(S3TestServer(FakeSettings(domain=DOMAIN))) as found:
         yield found
 
 
-def by_host(world: World) -> Any:
+def by_host(world: S3TestServer) -> Any:
     """A client that names the bucket in the host, for which the loopback stands in."""
     client = boto3.client(
         "s3",
@@ -55,7 +55,7 @@ def by_host(world: World) -> Any:
 
 @pytest.mark.parametrize("virtual", [False, True], ids=["path", "host"])
 @pytest.mark.parametrize("name", NAMES)
-def test_a_bucket_may_be_named_like_a_page(world: World, name: str, virtual: bool) -> None:
+def test_a_bucket_may_be_named_like_a_page(world: S3TestServer, name: str, virtual: bool) -> None:
     s3 = by_host(world) if virtual else client_of(world)
     s3.create_bucket(Bucket=name)
     assert s3.head_bucket(Bucket=name)["BucketRegion"] == "us-east-1"
@@ -76,7 +76,7 @@ def test_a_bucket_may_be_named_like_a_page(world: World, name: str, virtual: boo
 
 
 @pytest.mark.parametrize("version", ["s3", "s3v4"])
-def test_links_and_forms_reach_such_a_bucket(world: World, version: str) -> None:
+def test_links_and_forms_reach_such_a_bucket(world: S3TestServer, version: str) -> None:
     s3, signs = client_of(world), client_of(world, signature_version=version)
     for name, key, page in (("health", "live", b"status"), ("metrics", "", b"up 1")):
         s3.create_bucket(Bucket=name)
@@ -101,7 +101,7 @@ def test_links_and_forms_reach_such_a_bucket(world: World, version: str) -> None
 
 
 @pytest.mark.parametrize("region", ["auto", "eu-west-1"])
-def test_who_signs_for_another_region_is_told_which(world: World, region: str) -> None:
+def test_who_signs_for_another_region_is_told_which(world: S3TestServer, region: str) -> None:
     s3 = boto3.client(
         "s3",
         endpoint_url=f"http://127.0.0.1:{world.port}",

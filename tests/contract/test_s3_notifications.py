@@ -11,15 +11,15 @@ import pytest
 from node.buckets.outbox import Outbox
 from node.model.notifications import Event
 from tests.contract.test_s3_configuration import refused
-from tests.fakes.s3_world import FakeSettings, World, client_of, listening
+from tests.fakes.s3_server import FakeSettings, S3TestServer, client_of, listening
 
 AT = {"Bucket": "told"}
 QUEUED: list[Event] = []  # added to the outbox since the last `configure`
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[World]:
-    with listening(World(FakeSettings(webhooks={"hook": "", "other": ""}))) as world:
+def world() -> Iterator[S3TestServer]:
+    with listening(S3TestServer(FakeSettings(webhooks={"hook": "", "other": ""}))) as world:
         client_of(world).create_bucket(**AT)
         yield world
 
@@ -45,7 +45,7 @@ def queue(name: str, *events: str, **ends: str) -> dict[str, Any]:
     return found | ({"Filter": {"Key": {"FilterRules": rules}}} if rules else {})
 
 
-def configure(world: World, *queues: dict[str, Any]) -> None:
+def configure(world: S3TestServer, *queues: dict[str, Any]) -> None:
     client_of(world).put_bucket_notification_configuration(
         **AT, NotificationConfiguration={"QueueConfigurations": list(queues)}
     )
@@ -57,7 +57,7 @@ def queued() -> list[tuple[str, str, str]]:
     return [(e.target, json.loads(e.record)["eventName"], e.key) for e in QUEUED]
 
 
-def test_each_kind_of_write_has_its_event(world: World) -> None:
+def test_each_kind_of_write_has_its_event(world: S3TestServer) -> None:
     s3 = client_of(world)
     configure(world, queue("hook", "ObjectCreated:*", "ObjectRemoved:*"))
     s3.put_object(**AT, Key="a b", Body=b"123")
@@ -84,7 +84,7 @@ def test_each_kind_of_write_has_its_event(world: World) -> None:
     assert (about["object"]["key"], about["object"]["size"]) == ("a+b", 3)
 
 
-def test_filters_choose_keys_and_webhooks(world: World) -> None:
+def test_filters_choose_keys_and_webhooks(world: S3TestServer) -> None:
     s3 = client_of(world)
     configure(
         world,
@@ -104,7 +104,7 @@ def test_filters_choose_keys_and_webhooks(world: World) -> None:
     ]
 
 
-def test_versions_have_events_of_their_own(world: World) -> None:
+def test_versions_have_events_of_their_own(world: S3TestServer) -> None:
     s3 = client_of(world)
     at = {"Bucket": "versions"}
     s3.create_bucket(**at)
@@ -124,7 +124,7 @@ def test_versions_have_events_of_their_own(world: World) -> None:
     assert ids[0] == ids[2] == version != ids[1]
 
 
-def test_what_cannot_be_told_is_refused(world: World) -> None:
+def test_what_cannot_be_told_is_refused(world: S3TestServer) -> None:
     put = client_of(world).put_bucket_notification_configuration
     for wrong, answer in (
         (queue("nobody", "ObjectCreated:*"), ("InvalidArgument", 400)),

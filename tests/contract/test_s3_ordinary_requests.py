@@ -14,7 +14,7 @@ from botocore.exceptions import ClientError
 
 from node.model.notifications import Rule
 from tests.conformance.one_node import running
-from tests.fakes.s3_world import ROOT, ROOT_SECRET, World, client_of, listening
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, client_of, listening
 from tests.unit.test_s3_wire import Wire, read_answer
 
 H2C = {"Connection": "Upgrade, HTTP2-Settings", "Upgrade": "h2c", "HTTP2-Settings": "AAMAAABk"}
@@ -22,7 +22,7 @@ H2C = {"Connection": "Upgrade, HTTP2-Settings", "Upgrade": "h2c", "HTTP2-Setting
 
 @pytest.fixture(scope="module")
 def world():
-    with listening(World()) as world:
+    with listening(S3TestServer()) as world:
         client_of(world).create_bucket(Bucket="bucket")
         yield world
 

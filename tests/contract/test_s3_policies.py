@@ -14,7 +14,7 @@ import pytest
 from iam.model import canonical_id
 from node.errors import QuorumLost
 from tests.contract.test_s3_configuration import refused, tag_set
-from tests.fakes.s3_world import GUEST_ARN, FakeSettings, World, client_of, listening
+from tests.fakes.s3_server import GUEST_ARN, FakeSettings, S3TestServer, client_of, listening
 
 DENIED = ("AccessDenied", 403)
 
@@ -97,7 +97,7 @@ def test_anonymous_requests_where_a_policy_allows_them(s3: Any, nobody: Any, buc
 )
 def test_where_a_request_comes_from(proxies: tuple[str, ...], said: str, inside: bool) -> None:
     """A header says it only where a trusted proxy wrote it."""
-    with listening(World(FakeSettings(trusted_proxies=proxies))) as world:
+    with listening(S3TestServer(FakeSettings(trusted_proxies=proxies))) as world:
         s3 = client_of(world)
         s3.create_bucket(Bucket="photos")
         s3.put_object(Bucket="photos", Key="k", Body=b"content")
@@ -108,7 +108,7 @@ def test_where_a_request_comes_from(proxies: tuple[str, ...], said: str, inside:
     assert answer.status_code == (200 if inside else 403)
 
 
-def test_an_explicit_deny_wins(world: World, s3: Any, guest: Any, bucket: str) -> None:
+def test_an_explicit_deny_wins(world: S3TestServer, s3: Any, guest: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     with world.guest_allowed("s3:GetObject"):
         assert guest.get_object(**name)["Body"].read() == b"content"
@@ -154,7 +154,7 @@ def test_conditions_on_tags(s3: Any, guest: Any, bucket: str) -> None:
 
 
 def test_denied_wrong_and_unavailable_are_three_things(
-    world: World, s3: Any, guest: Any, bucket: str
+    world: S3TestServer, s3: Any, guest: Any, bucket: str
 ) -> None:
     """A node that cannot know the bucket's policy says neither yes nor no."""
     put(s3, bucket, statement(bucket, "s3:GetObject"))

@@ -15,7 +15,14 @@ from node.remote_s3.client import RemoteBucket
 from node.runtime.http import HttpClient
 from node.runtime.system import SystemClock
 from tests.contract.test_s3_configuration import refused
-from tests.fakes.s3_world import ROOT, ROOT_SECRET, FakeSettings, World, client_of, listening
+from tests.fakes.s3_server import (
+    ROOT,
+    ROOT_SECRET,
+    FakeSettings,
+    S3TestServer,
+    client_of,
+    listening,
+)
 
 AT = {"Bucket": "copied"}
 ID = "f" * 47 + "0"
@@ -23,8 +30,10 @@ REPLICA = f"{ID} 1700000000000000000"
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[World]:
-    with listening(World(FakeSettings(replication_targets={"default": "", "far": ""}))) as world:
+def world() -> Iterator[S3TestServer]:
+    with listening(
+        S3TestServer(FakeSettings(replication_targets={"default": "", "far": ""}))
+    ) as world:
         client = client_of(world)
         client.create_bucket(**AT)
         client.put_bucket_versioning(**AT, VersioningConfiguration={"Status": "Enabled"})
@@ -43,19 +52,19 @@ def rule(name: str = "r", bucket: str = "arn:aws:s3:::there", **more: Any) -> di
     } | more
 
 
-def configure(world: World, *rules: dict[str, Any]) -> dict[str, Any]:
+def configure(world: S3TestServer, *rules: dict[str, Any]) -> dict[str, Any]:
     document = {"Role": "arn:aws:iam::000000000000:role/any", "Rules": list(rules)}
     client_of(world).put_bucket_replication(**AT, ReplicationConfiguration=document)
     return document
 
 
-def status_of(world: World, key: str, **more: str) -> str:
+def status_of(world: S3TestServer, key: str, **more: str) -> str:
     client = client_of(world)
     client.put_object(**AT, Key=key, Body=b"", **more)
     return client.head_object(**AT, Key=key).get("ReplicationStatus", "")
 
 
-def test_a_configuration_reads_back_and_goes(world: World) -> None:
+def test_a_configuration_reads_back_and_goes(world: S3TestServer) -> None:
     client = client_of(world)
     document = configure(world, rule(), rule("far", "arn:aws:s3:far::other", Priority=2))
     assert client.get_bucket_replication(**AT)["ReplicationConfiguration"] == document
@@ -67,7 +76,7 @@ def test_a_configuration_reads_back_and_goes(world: World) -> None:
     assert status_of(world, "k") == ""
 
 
-def test_rules_choose_versions_by_prefix_and_tags(world: World) -> None:
+def test_rules_choose_versions_by_prefix_and_tags(world: S3TestServer) -> None:
     both = {"And": {"Prefix": "a", "Tags": [{"Key": "x", "Value": "1"}]}}
     configure(
         world,
@@ -84,7 +93,7 @@ def test_rules_choose_versions_by_prefix_and_tags(world: World) -> None:
     assert (status_of(world, "b"), status_of(world, "a")) == ("PENDING", "")
 
 
-def test_what_cannot_be_replicated_is_refused(world: World) -> None:
+def test_what_cannot_be_replicated_is_refused(world: S3TestServer) -> None:
     put = client_of(world).put_bucket_replication
     tag = {"Tag": {"Key": "x", "Value": "1"}}
     slow = {"Bucket": "arn:aws:s3:::there", "Metrics": {"Status": "Enabled"}}
@@ -108,7 +117,7 @@ def test_what_cannot_be_replicated_is_refused(world: World) -> None:
     assert refused(put, Bucket="plain", ReplicationConfiguration=document)[0] == "InvalidRequest"
 
 
-def test_a_version_arrives_over_real_connections(world: World) -> None:
+def test_a_version_arrives_over_real_connections(world: S3TestServer) -> None:
     async def data() -> Any:
         yield b"12"
         yield b"345"

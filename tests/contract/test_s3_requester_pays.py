@@ -20,8 +20,8 @@ from node.s3.operations.table import IMPLEMENTED
 from node.s3.types import Level
 from tests.contract.test_iam_botocore import document
 from tests.contract.test_s3_configuration import refused
-from tests.fakes.s3_model import check_answer
-from tests.fakes.s3_world import World, listening
+from tests.fakes.response_schema import check_response
+from tests.fakes.s3_server import S3TestServer, listening
 
 DENIED = ("AccessDenied", 403)
 PAYS = {"RequestPayer": "requester"}
@@ -46,11 +46,11 @@ def set_payer(owner: Any, payer: str) -> None:
 @pytest.fixture(scope="module")
 def callers() -> Iterator[Callers]:
     """The bucket's policy lets everybody do everything; its owner has set that requesters pay."""
-    world = World()
+    world = S3TestServer()
 
     def client(key: str = "", secret: str = "", version: Any = "s3v4") -> Any:
         found = world.client("s3", key, secret, config=Config(signature_version=version))
-        found.meta.events.register("before-parse.s3", check_answer)
+        found.meta.events.register("before-parse.s3", check_response)
         return found
 
     def account(name: str) -> tuple[str, str]:

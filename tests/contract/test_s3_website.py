@@ -11,14 +11,16 @@ import pytest
 
 from node.errors import QuorumLost
 from tests.contract.test_s3_configuration import refused
-from tests.fakes.s3_world import FakeSettings, World, client_of, listening
+from tests.fakes.s3_server import FakeSettings, S3TestServer, client_of, listening
 
 SITE = {"Bucket": "site"}
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[World]:
-    with listening(World(FakeSettings(domain="s3.test", website_domain="web.s3.test"))) as world:
+def world() -> Iterator[S3TestServer]:
+    with listening(
+        S3TestServer(FakeSettings(domain="s3.test", website_domain="web.s3.test"))
+    ) as world:
         s3 = client_of(world)
         s3.create_bucket(**SITE)
         for key, text in {
@@ -40,12 +42,12 @@ def world() -> Iterator[World]:
         yield world
 
 
-def configure(world: World, **document: Any) -> None:
+def configure(world: S3TestServer, **document: Any) -> None:
     client_of(world).put_bucket_website(**SITE, WebsiteConfiguration=document)
 
 
 def visit(
-    world: World, path: str, method: str = "GET", bucket: str = "site", **headers: str
+    world: S3TestServer, path: str, method: str = "GET", bucket: str = "site", **headers: str
 ) -> tuple[int, str, str]:
     """(status, Location, body)"""
     connection = http.client.HTTPConnection("127.0.0.1", world.port, timeout=10)
@@ -60,7 +62,7 @@ def visit(
 INDEX = {"IndexDocument": {"Suffix": "index.html"}}
 
 
-def test_paths_mean_documents(world: World) -> None:
+def test_paths_mean_documents(world: S3TestServer) -> None:
     configure(world, **INDEX)
     assert visit(world, "/") == (200, "", "home")
     assert visit(world, "/docs/") == (200, "", "docs")
@@ -71,7 +73,7 @@ def test_paths_mean_documents(world: World) -> None:
     assert visit(world, "/", "PUT")[0] == 405
 
 
-def test_visitors_have_no_credentials_and_no_operations(world: World) -> None:
+def test_visitors_have_no_credentials_and_no_operations(world: S3TestServer) -> None:
     configure(world, **INDEX)
     for headers in ({"Authorization": "Basic YTpi"}, {"x-amz-security-token": "x"}):
         assert visit(world, "/?list-type=2&X-Amz-Signature=1", **headers) == (200, "", "home")
@@ -80,7 +82,7 @@ def test_visitors_have_no_credentials_and_no_operations(world: World) -> None:
     assert visit(world, "/private")[0] == 404  # not even that there is an index
 
 
-def test_errors_are_pages(world: World) -> None:
+def test_errors_are_pages(world: S3TestServer) -> None:
     configure(world, **INDEX)
     status, _, text = visit(world, "/none")
     assert status == 404 and "<h1>404 Not Found</h1>" in text and "Code: NoSuchKey" in text
@@ -94,7 +96,7 @@ def test_errors_are_pages(world: World) -> None:
     assert "Code: NoSuchKey" in visit(world, "/none")[2]
 
 
-def test_visitors_are_sent_elsewhere(world: World) -> None:
+def test_visitors_are_sent_elsewhere(world: S3TestServer) -> None:
     configure(world, RedirectAllRequestsTo={"HostName": "example.com", "Protocol": "https"})
     assert visit(world, "/a%20b/c") == (301, "https://example.com/a%20b/c", "")
     moved = {"KeyPrefixEquals": "old/"}, {"ReplaceKeyPrefixWith": "new/", "HttpRedirectCode": "302"}
@@ -111,7 +113,7 @@ def test_visitors_are_sent_elsewhere(world: World) -> None:
 
 
 def test_what_the_cluster_cannot_read_now_is_no_page(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: S3TestServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def lost(*_: Any, **__: Any) -> None:
         raise QuorumLost("two nodes are away")
@@ -126,7 +128,7 @@ def test_what_the_cluster_cannot_read_now_is_no_page(
     assert visit(world, "/docs/") == (302, "//example.com/docs/", "")
 
 
-def test_an_object_may_send_its_visitors_elsewhere(world: World) -> None:
+def test_an_object_may_send_its_visitors_elsewhere(world: S3TestServer) -> None:
     configure(world, **INDEX)
     s3 = client_of(world)
     moved = {**SITE, "Key": "moved.html"}
@@ -139,7 +141,7 @@ def test_an_object_may_send_its_visitors_elsewhere(world: World) -> None:
     assert answer == ("InvalidRedirectLocation", 400)
 
 
-def test_pages_of_other_sites_ask_by_the_rules_of_cors(world: World) -> None:
+def test_pages_of_other_sites_ask_by_the_rules_of_cors(world: S3TestServer) -> None:
     configure(world, **INDEX)
     rule = {"AllowedMethods": ["GET"], "AllowedOrigins": ["http://other.test"]}
     client_of(world).put_bucket_cors(**SITE, CORSConfiguration={"CORSRules": [rule]})
@@ -148,7 +150,7 @@ def test_pages_of_other_sites_ask_by_the_rules_of_cors(world: World) -> None:
     assert visit(world, "/", "OPTIONS", Origin="http://third.test", **asked)[0] == 403
 
 
-def test_configurations_read_back_and_wrong_ones_are_refused(world: World) -> None:
+def test_configurations_read_back_and_wrong_ones_are_refused(world: S3TestServer) -> None:
     s3 = client_of(world)
     document = INDEX | {"ErrorDocument": {"Key": "sorry.html"}}
     configure(world, **document)

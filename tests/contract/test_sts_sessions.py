@@ -21,25 +21,25 @@ from iam import mfa
 from node import limits
 from tests.contract.test_iam_botocore import ACCOUNT, checked_answers, code_of, document, trust
 from tests.fakes.issuer import Issuer
-from tests.fakes.s3_world import World, listening
+from tests.fakes.s3_server import S3TestServer, listening
 
 SIGV4 = Config(signature_version="s3v4")  # else this client presigns by version 2
 CREDENTIALS = ("AccessKeyId", "SecretAccessKey", "SessionToken")
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[World]:
-    with checked_answers(), listening(World()) as found:
+def world() -> Iterator[S3TestServer]:
+    with checked_answers(), listening(S3TestServer()) as found:
         yield found
 
 
 @pytest.fixture(scope="module")
-def iam(world: World) -> Any:
+def iam(world: S3TestServer) -> Any:
     return world.client("iam")
 
 
 @pytest.fixture
-def ahead(world: World) -> Iterator[World]:
+def ahead(world: S3TestServer) -> Iterator[S3TestServer]:
     yield world
     world.iam_clock.ahead_s = 0.0
 
@@ -57,7 +57,7 @@ def status_of(url: str) -> tuple[int, str]:
 
 
 # ---- session tokens ----------------------------------------------------------------------------------
-def test_a_session_opens_what_its_user_may_until_it_ends(world: World, iam: Any) -> None:
+def test_a_session_opens_what_its_user_may_until_it_ends(world: S3TestServer, iam: Any) -> None:
     iam.create_user(UserName="ann")
     iam.attach_user_policy(UserName="ann", PolicyArn="arn:aws:iam::aws:policy/AmazonS3FullAccess")
     key = iam.create_access_key(UserName="ann")["AccessKey"]
@@ -102,7 +102,7 @@ def test_a_session_opens_what_its_user_may_until_it_ends(world: World, iam: Any)
     assert code_of(s3.list_buckets) == ("InvalidToken", 400), "it ends with the key behind it"
 
 
-def test_a_session_ends_by_time(ahead: World) -> None:
+def test_a_session_ends_by_time(ahead: S3TestServer) -> None:
     sts = ahead.client("sts")
     session = session_of(sts.get_session_token(DurationSeconds=900))
     s3 = ahead.client("s3", *session, SIGV4)
@@ -117,7 +117,7 @@ def test_a_session_ends_by_time(ahead: World) -> None:
 
 
 # ---- second factors ----------------------------------------------------------------------------------
-def test_a_code_opens_what_a_key_alone_does_not(ahead: World, iam: Any) -> None:
+def test_a_code_opens_what_a_key_alone_does_not(ahead: S3TestServer, iam: Any) -> None:
     """The policy of everybody's handbook: without a second factor nothing but getting one."""
     name = {"UserName": "mia"}
     iam.create_user(**name)
@@ -201,7 +201,7 @@ def test_a_code_opens_what_a_key_alone_does_not(ahead: World, iam: Any) -> None:
 
 
 # ---- accounts ---------------------------------------------------------------------------------------
-def test_accounts_share_nothing_but_what_both_sides_allow(world: World, iam: Any) -> None:
+def test_accounts_share_nothing_but_what_both_sides_allow(world: S3TestServer, iam: Any) -> None:
     def account(name: str) -> tuple[str, str, str]:
         created = world.in_loop(
             world.identity.changes.create_account(name, deadline=world.clock.monotonic() + 10)
@@ -313,7 +313,7 @@ def web_role(iam: Any, issuer: Issuer) -> str:
     return str(role["Arn"])
 
 
-def test_a_web_identity_takes_on_a_role(world: World, issuer: Issuer, web_role: str) -> None:
+def test_a_web_identity_takes_on_a_role(world: S3TestServer, issuer: Issuer, web_role: str) -> None:
     sts = world.client("sts", config=Config(signature_version=UNSIGNED))
     asked = {"RoleArn": web_role, "RoleSessionName": "build"}
     given = sts.assume_role_with_web_identity(**asked, WebIdentityToken=issuer.token())
@@ -355,7 +355,7 @@ def test_a_web_identity_takes_on_a_role(world: World, issuer: Issuer, web_role: 
         assert found == expected, (token, found)
 
 
-def test_tags_of_a_session(world: World, iam: Any, issuer: Issuer, web_role: str) -> None:
+def test_tags_of_a_session(world: S3TestServer, iam: Any, issuer: Issuer, web_role: str) -> None:
     """A token brings them, or who asks; the role's trust policy lets them in, and other policies ask for them."""
     (provider,) = iam.list_open_id_connect_providers()["OpenIDConnectProviderList"]
     issued = {"Federated": provider["Arn"]}
@@ -417,7 +417,7 @@ def test_tags_of_a_session(world: World, iam: Any, issuer: Issuer, web_role: str
         may.append("sts:TagSession")
 
 
-def test_transitive_tags_go_on_to_the_next_role(world: World, iam: Any) -> None:
+def test_transitive_tags_go_on_to_the_next_role(world: S3TestServer, iam: Any) -> None:
     may = trust({"AWS": ACCOUNT}, ["sts:AssumeRole", "sts:TagSession"])
     of_red = {"StringEquals": {"aws:PrincipalTag/Team": "red"}}
     statement = {"Effect": "Allow", "Action": ["s3:*", "sts:*"], "Resource": "*"}
@@ -447,7 +447,7 @@ def test_transitive_tags_go_on_to_the_next_role(world: World, iam: Any) -> None:
 
 
 def test_new_keys_of_an_issuer_are_noticed_and_its_silence_costs_nothing(
-    world: World, issuer: Issuer, web_role: str, monkeypatch: pytest.MonkeyPatch
+    world: S3TestServer, issuer: Issuer, web_role: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sts = world.client("sts")
     asked = {"RoleArn": web_role, "RoleSessionName": "build"}

@@ -23,7 +23,7 @@ from node.runtime import files
 from node.runtime.grpc_wire import GrpcServer, GrpcWire
 from node.runtime.tls import Certificates
 from tests.fakes.authority import Authority
-from tests.fakes.s3_world import ROOT, ROOT_SECRET, World, listening
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
 
 DATA = hashlib.shake_128(b"tls").digest(9_000_001)
 
@@ -31,7 +31,7 @@ DATA = hashlib.shake_128(b"tls").digest(9_000_001)
 def test_clients_get_the_same_bytes(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     certificates = Certificates(authority.files())
-    with listening(World(), certificates.context) as world:
+    with listening(S3TestServer(), certificates.context) as world:
         s3 = boto3.client(
             "s3",
             endpoint_url=f"https://127.0.0.1:{world.port}",

@@ -28,7 +28,7 @@ from node.s3.handlers.configuration import Configuration
 from node.s3.messages import documents, grammar
 from node.s3.messages.forms import Form
 from node.shards.bodies import BytesBody
-from tests.fakes.s3_abuse import GOOD_DOCUMENTS
+from tests.fakes.invalid_requests import GOOD_DOCUMENTS
 from tests.unit.test_iam_chunked import CHUNKS, CRC, SIGNED_TRAILER, decoder, encode
 from tests.unit.test_iam_post_policy import form, signed, verify
 

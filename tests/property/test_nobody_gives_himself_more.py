@@ -37,7 +37,7 @@ from node.guard.guard import Guard
 from node.iam_api.api import QueryApi
 from node.identity.openid import TokenVerifier
 from node.runtime.http import fetch
-from tests.fakes.s3_world import FakeMetrics
+from tests.fakes.s3_server import FakeMetrics
 from tests.fakes.virtual_time import SeededRng, run_virtual
 from tests.unit.identity_world import REGION, World
 

@@ -13,14 +13,14 @@ from node import limits
 from node.buckets.quota import quota_of
 from node.model.protection import OBJECT_LOCK
 from node.model.versions import VERSIONING
-from tests.fakes import foreign_archives
-from tests.fakes.console_world import Console
-from tests.fakes.foreign_archives import allow, bucket_archive, iam_archive
+from tests.fakes import minio_archives
+from tests.fakes.console_server import Console
+from tests.fakes.minio_archives import allow, bucket_archive, iam_archive
 
 
 def bucket(**files: str) -> dict[str, str]:
     """The files of a bucket without versioning and object lock."""
-    always = foreign_archives.bucket()
+    always = minio_archives.bucket()
     del always["versioning.xml"], always["object-lock.xml"]
     return always | {name.replace("__", "."): text for name, text in files.items()}
 
@@ -40,7 +40,7 @@ TAGS = "<Tagging><TagSet><Tag><Key>team</Key><Value>press</Value></Tag></TagSet>
 WHOLE = bucket_archive(
     photos=bucket(policy__json=json.dumps(OPEN), tagging__xml=TAGS, quota__json='{"quota":1024}'),
     docs=bucket(lifecycle__xml=LIFECYCLE),
-    vault=foreign_archives.bucket(**{"object-lock.xml": RETENTION}),
+    vault=minio_archives.bucket(**{"object-lock.xml": RETENTION}),
 )
 
 
@@ -95,7 +95,7 @@ async def test_buckets_come_with_what_was_set_there_and_no_more() -> None:
 
 async def test_an_archive_that_marks_every_bucket_as_locked_needs_a_decision() -> None:
     """Some MinIO releases write such an archive whatever is set."""
-    marked = foreign_archives.bucket()
+    marked = minio_archives.bucket()
     archive = bucket_archive(
         docs=marked, photos=marked, vault=marked | {"object-lock.xml": RETENTION}
     )

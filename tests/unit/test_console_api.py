@@ -18,7 +18,7 @@ from node.admin_api import models
 from node.console.middleware import policy_name
 from node.errors import QuorumLost
 from node.guard.policy import ADMIN
-from tests.fakes.console_world import Console, one_dark
+from tests.fakes.console_server import Console, one_node_offline
 from tests.fakes.virtual_time import run_virtual
 from tests.unit.identity_world import ROOT_PASSWORD, ROOT_USER
 from tests.unit.identity_world import World as Identities
@@ -586,7 +586,7 @@ async def test_every_page_is_clean_and_loads_only_from_here(console: Console) ->
     await client.put("/api/buckets/photos/object?key=<script>", content=b"1")
     await client.post(f"{ADMIN_V1}/users", json={"name": "ann"})
     await client.post(f"{ADMIN_V1}/users/ann/keys", json={})
-    console.view.facts = one_dark()
+    console.view.facts = one_node_offline()
     loads: set[str] = set()
     pages = ("/login", "/cluster", "/buckets", "/buckets/photos", "/locks", "/users", "/nowhere")
     for path in pages:
@@ -646,7 +646,7 @@ async def test_a_stranger_is_led_to_the_login_page(console: Console) -> None:
 async def test_the_cluster_page_names_what_is_dark(console: Console) -> None:
     client = await console.logged_in()
     assert "Healthy" in (await client.get("/cluster")).text
-    console.view.facts = one_dark()
+    console.view.facts = one_node_offline()
     text = (await client.get("/cluster/part")).text
     assert "<html" not in text
     for said in (
@@ -658,18 +658,18 @@ async def test_the_cluster_page_names_what_is_dark(console: Console) -> None:
     ):
         assert said in text
     assert text.count('class="drive lost"') == 5
-    relaxed = one_dark().model_copy(update={"durability": "relaxed"})
+    relaxed = one_node_offline().model_copy(update={"durability": "relaxed"})
     console.view.facts = relaxed
     assert '<dd class="bad">relaxed</dd>' in (await client.get("/cluster/part")).text
 
 
 async def test_the_cluster_page_restarts_nodes_that_are_up(console: Console) -> None:
     client = await console.logged_in()
-    console.view.facts = one_dark()
+    console.view.facts = one_node_offline()
     text = (await client.get("/cluster")).text
     bodies = re.findall(r"""nodes/restart" data-body='([^']*)'""", text)
     named = [json.loads(html.unescape(body)) for body in bodies]
-    up = [each.name for each in one_dark().nodes if each.state == "up"]
+    up = [each.name for each in one_node_offline().nodes if each.state == "up"]
     assert [each["node"] for each in named] == up and len(up) == 3
     assert (await client.post(f"{ADMIN_V1}/nodes/restart", json=named[1])).status_code == 202
     assert console.view.asked == [("restart", up[1])]

@@ -7,7 +7,7 @@ import pytest
 
 from iam.session import MAX_TOKEN_BYTES
 from node.admin_api import revoked_sessions, session
-from tests.fakes.console_world import HOST, Console
+from tests.fakes.console_server import HOST, Console
 from tests.unit.identity_world import ROOT_PASSWORD, ROOT_USER
 from tests.unit.identity_world import World as Identities
 

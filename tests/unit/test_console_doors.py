@@ -14,7 +14,7 @@ import pytest
 from fastapi.routing import APIRoute
 
 from node.admin_api import ports
-from tests.fakes.console_world import Console
+from tests.fakes.console_server import Console
 
 ADMIN_V1 = "/admin/v1"
 ALL = "arn:aws:s3:::"

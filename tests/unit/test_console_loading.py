@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from node.console.loading import LazyConsole
-from tests.fakes.console_world import Console
+from tests.fakes.console_server import Console
 
 
 class Cpu:

@@ -10,7 +10,7 @@ import pytest
 from iam.model import canonical_id, owner_shown
 from node.buckets.access_log import TARGET, Target, target_setting
 from node.protocol import record as records
-from tests.fakes.console_world import Console
+from tests.fakes.console_server import Console
 from tests.unit.test_console_doors import allow, user
 
 OBJECT = "/api/buckets/photos/object?key=a"

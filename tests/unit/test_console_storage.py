@@ -11,7 +11,7 @@ import httpx
 import pytest
 
 from node.console.zip_download import names_in_archive
-from tests.fakes.console_world import HOST, Console
+from tests.fakes.console_server import HOST, Console
 from tests.unit.test_console_doors import allow, user
 
 PHOTOS = "/api/buckets/photos"

@@ -6,7 +6,7 @@ import pytest
 
 from node.admin_api import models
 from node.console.health_summary import Level, duration, size, summarize
-from tests.fakes.console_world import drive, healthy, node, one_dark
+from tests.fakes.console_server import drive, healthy, node, one_node_offline
 
 
 def test_a_healthy_cluster_says_so_and_how_much_may_go() -> None:
@@ -18,7 +18,7 @@ def test_a_healthy_cluster_says_so_and_how_much_may_go() -> None:
 
 
 def test_a_dark_node_a_hung_drive_and_the_repair_are_named() -> None:
-    verdict = summarize(one_dark())
+    verdict = summarize(one_node_offline())
     assert verdict.level is Level.DEGRADED
     assert verdict.problems == (
         "node4:9002 has been offline for 3 min",
@@ -97,7 +97,7 @@ def test_writes_of_this_moment_are_no_news() -> None:
 def test_a_hung_drive_is_said_once() -> None:
     said = "node2:9002/data/disk2: does not respond (drive /data/disk2 is hung)"
     other = "node3:9002/data/disk1: does not respond (deadline)"
-    facts = one_dark().model_copy(update={"notices": (said, other)})
+    facts = one_node_offline().model_copy(update={"notices": (said, other)})
     problems = summarize(facts).problems
     assert said not in problems and other in problems
     assert "node2:9002/data/disk2 is hung" in problems

@@ -10,7 +10,7 @@ import pytest
 
 from node.http.server import HttpServer
 from node.s3.errors import refusal
-from tests.fakes.console_world import Console
+from tests.fakes.console_server import Console
 from tests.unit.identity_world import ROOT_PASSWORD, ROOT_USER
 
 

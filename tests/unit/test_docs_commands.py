@@ -18,8 +18,8 @@ from botocore import xform_name
 from botocore.validate import ParamValidator
 
 from node.cli.app import app
-from tests.fakes.s3_world import ROOT as KEY
-from tests.fakes.s3_world import ROOT_SECRET, FakeSettings, World, listening
+from tests.fakes.s3_server import ROOT as KEY
+from tests.fakes.s3_server import ROOT_SECRET, FakeSettings, S3TestServer, listening
 from tests.unit import documents
 from tests.unit.documents import DOCUMENTS, ROOT, Block
 
@@ -148,7 +148,7 @@ def test_every_python_module_line_names_a_module_with_these_options() -> None:
 
 
 def test_the_python_examples_run(capsys: pytest.CaptureFixture[str]) -> None:
-    with listening(World(FakeSettings())) as world:
+    with listening(S3TestServer(FakeSettings())) as world:
         for block in blocks("python"):
             text = block.text.replace("127.0.0.1:9000", f"127.0.0.1:{world.port}")
             text = text.replace('key_id="..."', f'key_id="{KEY}"')

@@ -23,8 +23,8 @@ from iam.model import AccessKey, Directory, KeyStatus, Role
 from node import limits
 from node.identity import minio_archive
 from node.model.archives import InvalidArchive
-from tests.fakes.console_world import Console
-from tests.fakes.foreign_archives import (
+from tests.fakes.console_server import Console
+from tests.fakes.minio_archives import (
     NEVER,
     allow,
     iam_archive,

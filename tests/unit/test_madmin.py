@@ -12,16 +12,16 @@ from node.errors import CodedError, Unavailable
 from node.minio_admin.body_encryption import DecryptionFailed, seal, unseal
 from node.minio_admin.rolling_restart import RollingRestart
 from node.minio_admin.routes import ROUTES
-from tests.fakes.console_world import FakeView
-from tests.fakes.foreign_archives import allow, iam_archive, identities
-from tests.fakes.madmin_world import Madmin, code_of
+from tests.fakes.console_server import FakeView
+from tests.fakes.minio_admin_server import MinioAdminServer, code_of
+from tests.fakes.minio_archives import allow, iam_archive, identities
 from tests.fakes.virtual_time import LoopClock
 
 ANN = ("ann", "ann-secret")
 READ = allow("s3:GetObject", resource="arn:aws:s3:::docs/*")
 
 
-async def with_ann(world: Madmin, **wanted: str) -> None:
+async def with_ann(world: MinioAdminServer, **wanted: str) -> None:
     body = {"secretKey": ANN[1], "status": "enabled", **wanted}
     answer = await world.ask("PUT", "add-user", body, sealed=True, accessKey=ANN[0])
     assert answer.status_code == 200, answer.text
@@ -29,7 +29,7 @@ async def with_ann(world: Madmin, **wanted: str) -> None:
 
 # ---- users, groups, policies ---------------------------------------------------------------------------
 async def test_a_user_from_his_secret_to_his_end() -> None:
-    world = Madmin()
+    world = MinioAdminServer()
     assert await world.told("GET", "list-users") == {}
     await with_ann(world, policy="consoleAdmin")
     user = (await world.ask("GET", "user-info", accessKey="ann")).json()
@@ -51,7 +51,7 @@ async def test_a_user_from_his_secret_to_his_end() -> None:
 
 
 async def test_groups_come_with_their_first_members_and_go_without_the_last() -> None:
-    world = Madmin()
+    world = MinioAdminServer()
     await with_ann(world)
     members = {"group": "press", "members": ["ann"], "groupStatus": "enabled", "isRemove": False}
     for _ in range(2):
@@ -81,7 +81,7 @@ async def test_groups_come_with_their_first_members_and_go_without_the_last() ->
 
 async def test_terraforms_provider_finds_its_words() -> None:
     """It takes a resource out of its state by the message, and sends a policy without statements for none."""
-    world = Madmin()
+    world = MinioAdminServer()
     await with_ann(world)
     gone = await world.ask("GET", "group", group="press")
     assert "group does not exist" in gone.json()["Message"]
@@ -98,7 +98,7 @@ async def test_terraforms_provider_finds_its_words() -> None:
 
 
 async def test_policies_are_taken_in_their_language_and_kept_as_they_came() -> None:
-    world = Madmin()
+    world = MinioAdminServer()
     await with_ann(world)
     text = json.dumps(READ, indent=4).encode()
     assert (await world.ask("PUT", "add-canned-policy", text, name="docs")).status_code == 200
@@ -139,7 +139,7 @@ async def test_policies_are_taken_in_their_language_and_kept_as_they_came() -> N
 
 # ---- access keys ---------------------------------------------------------------------------------------
 async def test_an_access_key_of_a_user() -> None:
-    world = Madmin()
+    world = MinioAdminServer()
     await with_ann(world, policy="consoleAdmin")
     wanted = {"policy": READ, "accessKey": "LESS", "secretKey": "less-secret", "name": "backup"}
     made = await world.told("PUT", "add-service-account", wanted, sealed=True, who=ANN)
@@ -169,7 +169,7 @@ async def test_an_access_key_of_a_user() -> None:
 
 # ---- the cluster ---------------------------------------------------------------------------------------
 async def test_the_cluster_in_their_words() -> None:
-    world = Madmin()
+    world = MinioAdminServer()
     info = (await world.ask("GET", "info", metrics="false")).json()
     assert (info["mode"], info["backend"]["onlineDisks"], len(info["servers"])) == ("online", 16, 4)
     assert info["servers"][0]["drives"][0]["state"] == "ok"
@@ -187,7 +187,7 @@ async def test_the_cluster_in_their_words() -> None:
 
 
 async def test_quotas_of_buckets() -> None:
-    world = Madmin()
+    world = MinioAdminServer()
     await world.store.create_bucket("docs", "root", deadline=1e9)
     wanted = {"quota": 0, "size": 5 << 30, "rate": 0, "requests": 0, "quotatype": "hard"}
     assert (await world.ask("PUT", "set-bucket-quota", wanted, bucket="docs")).status_code == 200
@@ -201,7 +201,7 @@ async def test_quotas_of_buckets() -> None:
 
 
 async def test_all_identities_go_in_and_out() -> None:
-    world = Madmin()
+    world = MinioAdminServer()
     done = (await world.ask("PUT", "import-iam-v2", iam_archive())).json()
     assert done["added"] == {
         "policies": ["minio-readonly", "reports"],
@@ -211,7 +211,7 @@ async def test_all_identities_go_in_and_out() -> None:
     }
     archive = await world.ask("GET", "export-iam")
     assert archive.headers["content-type"] == "application/octet-stream"
-    other = Madmin()
+    other = MinioAdminServer()
     assert (await other.ask("PUT", "import-iam", archive.content)).status_code == 200
     assert (await other.told("GET", "list-users")).keys() == {"carla", "dora"}
     lossy = identities() | {"stsuser_mappings": {"uid=eva": {"policy": "readwrite"}}}
@@ -250,7 +250,7 @@ READS = [
 
 
 async def test_who_has_no_rights_gets_nothing_by_this_door() -> None:
-    world = Madmin()
+    world = MinioAdminServer()
     await with_ann(world)
     for method, path, query in READS:
         answer = await world.ask(method, path, who=ANN, **query)
@@ -276,7 +276,7 @@ async def test_who_has_no_rights_gets_nothing_by_this_door() -> None:
 
 
 async def test_what_a_bad_client_sends_is_refused_by_what_is_wrong() -> None:
-    world = Madmin()
+    world = MinioAdminServer()
     plain = await world.ask("PUT", "add-user", {"secretKey": "x" * 9}, accessKey="bob")
     assert code_of(plain) == (400, "XMinioAdminInvalidArgument")
     assert "not encrypted" in plain.text
@@ -291,7 +291,7 @@ async def test_what_a_bad_client_sends_is_refused_by_what_is_wrong() -> None:
 
 async def test_a_bucket_may_be_called_minio() -> None:
     """S3's clients sign for a region, those of this protocol for none."""
-    world = Madmin()
+    world = MinioAdminServer()
     door = world.s3.madmin
     assert door is not None
     path = b"/minio/admin/v3/info"

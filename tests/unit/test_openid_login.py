@@ -16,7 +16,7 @@ from node.iam_api.local_client import LocalIamClient
 from node.identity.openid import TokenVerifier
 from node.identity.openid_login import CodeFlow
 from node.runtime.http import HttpClient, fetch
-from tests.fakes.console_world import Console, FakeSettings
+from tests.fakes.console_server import Console, FakeSettings
 from tests.fakes.issuer import Issuer
 from tests.fakes.virtual_time import SeededRng
 

@@ -16,10 +16,10 @@ from iam.model import Directory
 from iam.policies import put_policy
 from node.iam_api.actions import ACTIONS
 from node.s3.operations.table import OPERATIONS
-from tests.fakes.s3_world import ROOT as ACCESS
-from tests.fakes.s3_world import ROOT_SECRET as SECRET
-from tests.fakes.s3_world import World as S3World
-from tests.fakes.s3_world import listening
+from tests.fakes.s3_server import ROOT as ACCESS
+from tests.fakes.s3_server import ROOT_SECRET as SECRET
+from tests.fakes.s3_server import S3TestServer as S3World
+from tests.fakes.s3_server import listening
 from tests.fakes.virtual_time import run_virtual
 from tests.unit.identity_world import World
 from tests.unit.test_cli import ROOT, Node, node, run

@@ -12,7 +12,7 @@ import structlog
 from node.limits import RECENT_BUCKET_CHARACTERS
 from node.observe import log
 from node.observe.recent import LogBuffer, RingBuffer, TracedRequest
-from tests.fakes.s3_world import World
+from tests.fakes.s3_server import S3TestServer
 
 
 def everything(_: object) -> bool:
@@ -82,7 +82,7 @@ def test_failed_are_refusals_and_answers_that_broke_off() -> None:
 
 
 async def test_each_request_is_remembered_with_what_became_of_it() -> None:
-    world = World()
+    world = S3TestServer()
     transport = httpx.ASGITransport(world.app, client=("192.0.2.7", 4711))
     async with httpx.AsyncClient(transport=transport, base_url="http://node1:9000") as client:
         answer = await client.get("/" + "b" * 300)

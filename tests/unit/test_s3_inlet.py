@@ -14,7 +14,7 @@ from node.http.body_reader import DirectBodyReader
 from node.model.objects import Body
 from node.shards.bodies import BytesBody
 from tests.fakes.local_store import LocalStore
-from tests.fakes.s3_world import World, listening
+from tests.fakes.s3_server import S3TestServer, listening
 from tests.unit.test_s3_wire import Answer, Wire, read_answer
 
 ROW = 100_003  # rows of an odd length: a chunk from before fits none
@@ -55,7 +55,7 @@ def opened(monkeypatch: pytest.MonkeyPatch) -> list[DirectBodyReader]:
 
 @pytest.fixture
 def wire(opened: list[DirectBodyReader]) -> Iterator[Wire]:
-    world = World()
+    world = S3TestServer()
     world.store = RowStore(world.clock, world.identity)
     with listening(world):
         found = Wire(world)

@@ -7,13 +7,13 @@ import http.client
 from collections import Counter
 from urllib.parse import urlsplit
 
-from tests.fakes.s3_world import World, client_of, listening
+from tests.fakes.s3_server import S3TestServer, client_of, listening
 
 REQUESTS = 100
 
 
 def test_a_request_leaves_nothing_to_the_garbage_collector() -> None:
-    with listening(World()) as world:
+    with listening(S3TestServer()) as world:
         s3 = client_of(world)
         s3.create_bucket(Bucket="bucket")
         s3.put_object(Bucket="bucket", Key="key", Body=b"data")

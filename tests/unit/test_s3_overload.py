@@ -22,7 +22,7 @@ from node.http.connection import HttpConnection
 from node.http.exchange import Exchange
 from node.http.server import HttpServer
 from node.s3.errors import refusal
-from tests.fakes.s3_world import World, listening
+from tests.fakes.s3_server import S3TestServer, listening
 from tests.unit.test_s3_wire import Wire, read_answer
 
 
@@ -42,7 +42,7 @@ def narrow(
 class HeldStore:
     """Holds every HEAD of an object until it is let go."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: S3TestServer) -> None:
         self.waiting = 0
         self.event: asyncio.Event | None = None
         self.arrived: asyncio.Event | None = None
@@ -74,7 +74,7 @@ def test_more_than_may_run_and_wait_is_shed_and_the_rest_is_served(
 ) -> None:
     monkeypatch.setattr(limits, "STUCK_AFTER_S", 20.0)
     narrow(monkeypatch, "read", max_running=2, waiting=1, wait_s=20.0)
-    with listening(World()) as world, ThreadPoolExecutor(8) as pool:
+    with listening(S3TestServer()) as world, ThreadPoolExecutor(8) as pool:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         wire.ask("PUT", "/bucket/k", b"x")
@@ -94,7 +94,7 @@ def test_more_than_may_run_and_wait_is_shed_and_the_rest_is_served(
 
 def test_a_wait_for_a_place_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     narrow(monkeypatch, "read", max_running=1, wait_s=0.1)
-    with listening(World()) as world, ThreadPoolExecutor(2) as pool:
+    with listening(S3TestServer()) as world, ThreadPoolExecutor(2) as pool:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         wire.ask("PUT", "/bucket/k", b"x")
@@ -111,7 +111,7 @@ def test_where_no_place_comes_free_nobody_waits_for_one(monkeypatch: pytest.Monk
     narrow(
         monkeypatch, "read", max_running=1, wait_s=60.0
     )  # longer than the client of this test waits
-    with listening(World()) as world, ThreadPoolExecutor(2) as pool:
+    with listening(S3TestServer()) as world, ThreadPoolExecutor(2) as pool:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         wire.ask("PUT", "/bucket/k", b"x")
@@ -130,7 +130,7 @@ def test_where_no_place_comes_free_nobody_waits_for_one(monkeypatch: pytest.Monk
 def test_a_client_that_dawdles_gives_way_to_those_in_line(monkeypatch: pytest.MonkeyPatch) -> None:
     narrow(monkeypatch, "write", max_running=1, wait_s=60.0)
     monkeypatch.setattr(limits, "SLOW_CLIENT_S", 0.05)
-    with listening(World()) as world:
+    with listening(S3TestServer()) as world:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         lines = "".join(
@@ -149,7 +149,7 @@ def test_a_client_that_dawdles_gives_way_to_those_in_line(monkeypatch: pytest.Mo
 
 def test_an_open_that_never_answers_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "OPEN_TIMEOUT_S", 0.1)
-    with listening(World()) as world:
+    with listening(S3TestServer()) as world:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         wire.ask("PUT", "/bucket/k", b"x")
@@ -166,7 +166,7 @@ def test_idle_connections_give_way_to_new_ones(monkeypatch: pytest.MonkeyPatch) 
     """Those idle for longest, and no more than are looked for at once; one with a request under way stays."""
     monkeypatch.setattr(limits, "MAX_CONNECTIONS", 3)
     monkeypatch.setattr(connection, "IDLE_CLOSE_BATCH", 1)
-    with listening(World()) as world:
+    with listening(S3TestServer()) as world:
         address = ("127.0.0.1", world.port)
         wire = Wire(world)
         with contextlib.ExitStack() as stack:
@@ -188,7 +188,7 @@ def test_idle_connections_give_way_to_new_ones(monkeypatch: pytest.MonkeyPatch) 
 
 def test_connections_beyond_the_maximum_are_told_so(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_CONNECTIONS", 3)
-    with listening(World()) as world, ThreadPoolExecutor(3) as pool:
+    with listening(S3TestServer()) as world, ThreadPoolExecutor(3) as pool:
         held = HeldStore(world)
         wire = Wire(world)
         asked = [pool.submit(wire.ask, "HEAD", "/bucket/k") for _ in range(3)]
@@ -205,7 +205,7 @@ def test_connections_beyond_the_maximum_are_told_so(monkeypatch: pytest.MonkeyPa
 
 async def _serve_and_stop(grace_s: float, let_go: bool) -> tuple[bytes, float]:
     """One request under way while the server stops: what its client got, and how long stopping took."""
-    world = World()
+    world = S3TestServer()
     held = HeldStore(world)
     held.arrived = asyncio.Event()
     server = HttpServer(world.app, "127.0.0.1", 0, refusal=refusal)
@@ -252,7 +252,7 @@ def test_a_crowd_at_the_door_is_let_in_within_a_few_turns_of_a_busy_loop(
     monkeypatch.setattr(HttpConnection, "connection_made", counted)
 
     async def crowd() -> int:
-        server = HttpServer(World().app, "127.0.0.1", 0, refusal=refusal)
+        server = HttpServer(S3TestServer().app, "127.0.0.1", 0, refusal=refusal)
         await server.start()
         clients = [socket.create_connection(("127.0.0.1", server.port)) for _ in range(64)]
         turns = 0
@@ -273,7 +273,7 @@ def test_a_port_that_is_taken_is_a_configuration_error() -> None:
         with socket.create_server(("127.0.0.1", 0)) as taken:
             port = taken.getsockname()[1]
             with pytest.raises(ConfigError, match=f"cannot listen on 127.0.0.1:{port}"):
-                await HttpServer(World().app, "127.0.0.1", port, refusal=refusal).start()
+                await HttpServer(S3TestServer().app, "127.0.0.1", port, refusal=refusal).start()
 
     asyncio.run(start())
 
@@ -291,7 +291,7 @@ def test_a_long_upload_without_a_prospect_is_refused_before_it_becomes_a_task(
         await run(self, *arguments)
 
     monkeypatch.setattr(Exchange, "run", noted)
-    with listening(World()) as world:
+    with listening(S3TestServer()) as world:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         with long_upload(wire, "/bucket/first"):

@@ -22,20 +22,20 @@ from node.errors import (
     Shed,
 )
 from node.s3.messages.codec import percent_encode
-from tests.fakes.s3_world import ROOT, ROOT_SECRET, World, listening
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
 
 STREAMING = "STREAMING-UNSIGNED-PAYLOAD-TRAILER"
 
 
 @pytest.fixture(scope="module")
-def shared() -> Iterator[World]:
-    with listening(World()) as world:
+def shared() -> Iterator[S3TestServer]:
+    with listening(S3TestServer()) as world:
         Wire(world).ask("PUT", "/bucket")
         yield world
 
 
 @pytest.fixture
-def wire(shared: World) -> Iterator[Wire]:
+def wire(shared: S3TestServer) -> Iterator[Wire]:
     found = Wire(shared)
     yield found
     shared.store.failure = None
@@ -57,7 +57,7 @@ class Answer:
 class Wire:
     """Signs by hand, so that everything can be wrong."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: S3TestServer) -> None:
         self.world = world
 
     def connect(self) -> socket.socket:
@@ -500,7 +500,7 @@ def test_an_early_answer_reaches_a_client_that_still_uploads(wire: Wire) -> None
 
 def test_a_header_that_never_ends_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "HEADER_TIMEOUT_S", 0.2)
-    with listening(World()) as world:
+    with listening(S3TestServer()) as world:
         for opening in (b"", b"GET / HT", b"\r\n"):
             with socket.create_connection(("127.0.0.1", world.port), timeout=10) as connection:
                 connection.sendall(opening)
@@ -509,7 +509,7 @@ def test_a_header_that_never_ends_is_given_up(monkeypatch: pytest.MonkeyPatch) -
 
 def test_an_upload_that_stalls_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "BODY_PROGRESS_TIMEOUT_S", 0.2)
-    with listening(World()) as world:
+    with listening(S3TestServer()) as world:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         lines = "".join(f"{n}: {v}\r\n" for n, v in wire.signed("PUT", "/bucket/k"))
@@ -523,7 +523,7 @@ def test_an_upload_that_stalls_is_given_up(monkeypatch: pytest.MonkeyPatch) -> N
 
 def test_a_client_that_takes_nothing_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "BODY_PROGRESS_TIMEOUT_S", 0.3)
-    with listening(World()) as world:
+    with listening(S3TestServer()) as world:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
         size = 32 * limits.MIB

@@ -20,8 +20,8 @@ from node.identity.openid import TokenVerifier
 from node.runtime.http import fetch
 from node.s3.app import create_app
 from tests.fakes.local_store import LocalStore
-from tests.fakes.s3_world import FakeHealth, FakeMetrics, log_into
-from tests.fakes.s3_world import FakeSettings as S3Settings
+from tests.fakes.s3_server import FakeHealth, FakeMetrics, log_into
+from tests.fakes.s3_server import FakeSettings as S3Settings
 from tests.fakes.virtual_time import LoopClock, SeededRng
 from tests.unit.identity_world import REGION, ROOT_PASSWORD, ROOT_USER
 from tests.unit.identity_world import World as Identities
@@ -85,7 +85,7 @@ def healthy() -> models.Cluster:
     )
 
 
-def one_dark() -> models.Cluster:
+def one_node_offline() -> models.Cluster:
     """Node 4 lost power; a drive of node 2 hangs; repair waits for what node 4 missed."""
     dark = node(
         4,
@@ -306,7 +306,7 @@ class FakeSettings:
     region: str = REGION
 
 
-class Sheds:
+class ShedCounter:
     def __init__(self) -> None:
         self.count = 0
 
@@ -332,7 +332,7 @@ class Console:
         self.store = LocalStore(LoopClock(), self.identities.identity(number))
         self.view = FakeView()
         self.migrations = FakeMigrations()
-        self.metrics = Sheds()
+        self.metrics = ShedCounter()
         self.logged: list[dict[str, Any]] = []
         self.guard = Guard(self.clock, SeededRng())
         identity, proxies = self.identities.identity(number), FakeSettings.trusted_proxies

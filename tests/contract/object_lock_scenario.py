@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from tests.contract.versioning_story import refused
+from tests.contract.versioning_scenario import refused
 
 
 def tell(s3: Any, other: Any, bucket: str) -> None:

@@ -31,7 +31,7 @@ from node.s3.app import S3App, create_app
 from node.s3.errors import refusal
 from tests.fakes.cluster_world import ClusterWorld
 from tests.fakes.local_store import LocalStore
-from tests.fakes.s3_model import check_answer
+from tests.fakes.response_schema import check_response
 from tests.unit import identity_world
 
 T = TypeVar("T")
@@ -119,7 +119,7 @@ class ShiftedClock(SystemClock):
         return super().now() + self.ahead_s
 
 
-class World:
+class S3TestServer:
     """One node's S3 application and its parts. Use `listening` to serve it."""
 
     def __init__(
@@ -192,7 +192,7 @@ class World:
             region_name=identity_world.REGION,
             config=_CONFIG if config is None else _CONFIG.merge(config),
         )
-        client.meta.events.register("before-parse.s3", check_answer)
+        client.meta.events.register("before-parse.s3", check_response)
         return client
 
     @cached_property
@@ -237,7 +237,7 @@ def log_into(events: list[dict[str, Any]]) -> Any:
 
 
 @contextmanager
-def listening(world: World, tls: ssl.SSLContext | None = None) -> Iterator[World]:
+def listening(world: S3TestServer, tls: ssl.SSLContext | None = None) -> Iterator[S3TestServer]:
     """Serves `world` on a free loopback port from another thread, on uvloop as in production."""
     server = HttpServer(world.app, "127.0.0.1", 0, refusal=refusal, tls=tls)
 
@@ -259,6 +259,8 @@ def listening(world: World, tls: ssl.SSLContext | None = None) -> Iterator[World
             thread.join(10)
 
 
-def client_of(world: World, key: str = ROOT, secret: str = ROOT_SECRET, **config: Any) -> Any:
+def client_of(
+    world: S3TestServer, key: str = ROOT, secret: str = ROOT_SECRET, **config: Any
+) -> Any:
     """Returns an S3 client with the given botocore options."""
     return world.client("s3", key, secret, config=Config(**config))

@@ -15,7 +15,7 @@ from node.errors import CodedError
 from node.s3 import routing
 from node.s3.messages import header_support
 from node.s3.operations.table import IMPLEMENTED
-from tests.fakes.s3_world import ROOT, ROOT_SECRET, World, client_of, listening
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, client_of, listening
 from tests.sim.asks import Ask, s3_asks
 
 MODEL = botocore.session.get_session().get_service_model("s3")
@@ -55,7 +55,7 @@ class Recorded(dict[str, str]):
         return super().get(name, default)
 
 
-def send(world: World, wanted: Ask) -> httpx.Response:
+def send(world: S3TestServer, wanted: Ask) -> httpx.Response:
     """Signed as root, past the sockets."""
     headers = {"host": HOST, **wanted.headers}
     signature = sign_headers(
@@ -108,12 +108,12 @@ ELSEWHERE = {"x-amz-request-payer"}
 
 
 @pytest.fixture
-def world() -> Iterator[World]:
-    with listening(World()) as server:
+def world() -> Iterator[S3TestServer]:
+    with listening(S3TestServer()) as server:
         yield server
 
 
-def example(world: World, operation: str) -> Ask:
+def example(world: S3TestServer, operation: str) -> Ask:
     """Prepares the server for a valid request of the operation, and returns that request."""
     locked = {"x-amz-bucket-object-lock-enabled": "true"}
     assert send(world, plain("PUT", "/bucket", headers=locked)).status_code == 200
@@ -157,7 +157,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> set[str]:
 
 @pytest.mark.parametrize("operation", [row.name for row in IMPLEMENTED if said(row.name)])
 def test_each_member_of_a_request_is_done_or_refused_or_harmless(
-    world: World, operation: str, asked: set[str]
+    world: S3TestServer, operation: str, asked: set[str]
 ) -> None:
     wanted = example(world, operation)
     asked.clear()
@@ -221,7 +221,7 @@ def test_a_value_that_asks_for_nothing_is_taken(name: str) -> None:
     ],
 )
 def test_what_newer_clients_say_is_refused_where_it_is_a_promise(
-    world: World, name: str, taken: bool
+    world: S3TestServer, name: str, taken: bool
 ) -> None:
     put = example(world, "PutObject")
     answer = send(world, replace(put, headers={name: "1"}))
@@ -231,7 +231,7 @@ def test_what_newer_clients_say_is_refused_where_it_is_a_promise(
         assert f"<Header>{name}</Header>" in answer.text
 
 
-def test_a_version_that_wants_an_event_hold_is_not_taken_without_it(world: World) -> None:
+def test_a_version_that_wants_an_event_hold_is_not_taken_without_it(world: S3TestServer) -> None:
     """Neither in a header nor in the query of a link."""
     put = example(world, "PutObject")
     name, path = "x-amz-object-lock-event-hold", "/bucket/held"
@@ -244,7 +244,7 @@ def test_a_version_that_wants_an_event_hold_is_not_taken_without_it(world: World
 
 
 def test_a_form_cannot_say_more_than_a_header() -> None:
-    with listening(World()) as world:
+    with listening(S3TestServer()) as world:
         s3 = client_of(world)
         s3.create_bucket(Bucket="forms")
         fields = {"x-amz-object-lock-event-hold": "ON"}

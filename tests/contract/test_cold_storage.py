@@ -39,7 +39,7 @@ def node() -> Iterator[OneNode]:
             )
         }
         with running(Archiving) as one:
-            services: Any = one.face.app.services
+            services: Any = one.server.app.services
             object.__setattr__(services, "storage_classes", frozenset({"COLD"}))
             yield one
 
@@ -56,7 +56,7 @@ def until(node: OneNode, condition: Callable[[], bool]) -> None:
     while not condition():
         assert time.monotonic() < end
         lifecycle = node.cluster.node(1).engine.lifecycle
-        node.face.in_loop(lifecycle.run_once())
+        node.server.in_loop(lifecycle.run_once())
 
 
 def test_parts_and_encryption_stay_what_they_are(node: OneNode) -> None:

@@ -17,7 +17,7 @@ _MORE_HEADERS = {
 }
 
 
-def check_answer(operation_model: Any, response_dict: dict[str, Any], **_: object) -> None:
+def check_response(operation_model: Any, response_dict: dict[str, Any], **_: object) -> None:
     """An event handler for `before-parse`: each header and element is one that the operation has, in its place."""
     shape = operation_model.output_shape
     if response_dict["status_code"] >= 300:

@@ -10,23 +10,23 @@ import pytest
 
 from tests.contract.test_iam_botocore import code_of
 from tests.contract.test_principals_by_id import made
-from tests.fakes.s3_world import World, listening
+from tests.fakes.s3_server import S3TestServer, listening
 
 DENIED = ("AccessDenied", 403)
 HOME = "arn:aws:iam::000000000000"
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[World]:
-    with listening(World()) as found:
-        assert isinstance(found, World)
+def world() -> Iterator[S3TestServer]:
+    with listening(S3TestServer()) as found:
+        assert isinstance(found, S3TestServer)
         yield found
 
 
 class Person:
     """A user whose only policy says what he may do."""
 
-    def __init__(self, world: World, name: str) -> None:
+    def __init__(self, world: S3TestServer, name: str) -> None:
         self.name, self._root = name, world.client("iam")
         key = made(world, self._root, name)
         self.s3, self.iam = world.client("s3", **key), world.client("iam", **key)
@@ -38,7 +38,7 @@ class Person:
 
 
 @pytest.fixture(scope="module")
-def ann(world: World) -> Person:
+def ann(world: S3TestServer) -> Person:
     return Person(world, "ann")
 
 
@@ -101,7 +101,7 @@ def test_another_name_or_path_needs_the_permission_for_both(ann: Person) -> None
     assert code_of(ann.iam.update_group, GroupName="mine", NewGroupName="other") == DENIED
 
 
-def test_a_refusal_does_not_say_whose_key_it_is(world: World, ann: Person) -> None:
+def test_a_refusal_does_not_say_whose_key_it_is(world: S3TestServer, ann: Person) -> None:
     secret = made(world, world.client("iam"), "hidden")
     ann.may("iam:GetUser")
     with pytest.raises(Exception, match="GetAccessKeyLastUsed") as caught:
@@ -109,7 +109,7 @@ def test_a_refusal_does_not_say_whose_key_it_is(world: World, ann: Person) -> No
     assert "hidden" not in str(caught.value)
 
 
-def test_an_object_and_its_versions(world: World, ann: Person) -> None:
+def test_an_object_and_its_versions(world: S3TestServer, ann: Person) -> None:
     root, at = world.client("s3"), {"Bucket": "versions", "Key": "k"}
     root.create_bucket(Bucket="versions")
     root.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": "Enabled"})

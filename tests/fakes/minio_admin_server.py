@@ -17,8 +17,8 @@ from node.minio_admin.body_encryption import BodyCipher, seal, unseal
 from node.minio_admin.dispatch import PREFIX, MinioAdminDispatcher
 from node.minio_admin.types import Services
 from node.runtime.http import fetch
-from tests.fakes.console_world import Console, FakeSettings
-from tests.fakes.s3_world import FakeMetrics
+from tests.fakes.console_server import Console, FakeSettings
+from tests.fakes.s3_server import FakeMetrics
 from tests.fakes.virtual_time import SeededRng
 from tests.unit.identity_world import REGION, ROOT_PASSWORD, ROOT_USER
 
@@ -35,7 +35,7 @@ class AtOnce:
         return work(*arguments)
 
 
-class Restarted:
+class FakeRestarts:
     def __init__(self) -> None:
         self.names: tuple[str, ...] = ()
 
@@ -43,10 +43,10 @@ class Restarted:
         self.names = names
 
 
-class Madmin(Console):
+class MinioAdminServer(Console):
     def __init__(self) -> None:
         super().__init__()
-        self.restarts = Restarted()
+        self.restarts = FakeRestarts()
         identity = self.identities.identity(1)
         guard = Guard(self.clock, SeededRng())
         authorizer = LocalIamClient(

@@ -27,7 +27,7 @@ from node.s3.operations.table import OPERATIONS
 from node.s3.types import BodyKind, Level, Operation
 
 BUCKET, EMPTY_BUCKET, KEY = "abused-bucket", "empty-bucket", "abused-key"
-ANSWER_S = 60.0  # a bound against hanging
+RESPONSE_TIMEOUT_S = 60.0  # a bound against hanging
 
 Pairs = tuple[tuple[str, str], ...]
 
@@ -416,7 +416,7 @@ def odd_paths() -> Iterator[Case]:
 
 
 def destroys(row: Operation) -> bool:
-    """Whether the bucket, the object or the upload is gone after it: what `Asker.prepare` makes."""
+    """Whether the bucket, the object or the upload is gone after it: what `RawClient.prepare` makes."""
     if row.method == "POST":
         return "uploadId" in row.required_keys
     return row.method == "DELETE" and row.required_keys <= {"uploadId"}
@@ -496,7 +496,7 @@ class Answer:
 
 
 @dataclass(slots=True)
-class Asker:
+class RawClient:
     """Sends cases to an S3 port and judges the answers."""
 
     host: str
@@ -509,7 +509,9 @@ class Asker:
     def ask(self, case: Case) -> Answer | None:
         """None when the server closed the connection without an answer."""
         self.asked += 1
-        with socket.create_connection((self.host, self.port), timeout=ANSWER_S) as connection:
+        with socket.create_connection(
+            (self.host, self.port), timeout=RESPONSE_TIMEOUT_S
+        ) as connection:
             try:
                 connection.sendall(self._wire(case))
                 connection.shutdown(socket.SHUT_WR)
@@ -525,7 +527,7 @@ class Asker:
         try:
             answer = self.ask(case)
         except TimeoutError:
-            self.wrong.append(f"{case.label}: no answer within {ANSWER_S} s")
+            self.wrong.append(f"{case.label}: no answer within {RESPONSE_TIMEOUT_S} s")
             return None
         if answer is None:
             if case.method and not case.raw:

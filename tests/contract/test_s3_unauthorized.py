@@ -13,8 +13,8 @@ import pytest
 from iam.signer import presign, sign_headers
 from node.s3.operations.table import IMPLEMENTED
 from node.s3.types import Operation
-from tests.fakes.s3_abuse import BUCKET, KEY, Asker, Case, good, ids
-from tests.fakes.s3_world import ROOT, ROOT_SECRET, World, listening
+from tests.fakes.invalid_requests import BUCKET, KEY, Case, RawClient, good, ids
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
 
 # A form is signed in its fields (test_s3_forms.py), and a preflight never is.
 SIGNED = [row for row in IMPLEMENTED if row.method != "OPTIONS" and row.name != "PostObject"]
@@ -32,7 +32,7 @@ class Keys:
 class Stage:
     """A bucket, an object and an upload of root's; `guest` may do nothing, `ended` were root's for a while."""
 
-    asker: Asker
+    asker: RawClient
     upload: str
     guest: Keys
     ended: Keys
@@ -73,9 +73,9 @@ class Stage:
 
 @pytest.fixture(scope="module")
 def stage() -> Iterator[Stage]:
-    world = World()
+    world = S3TestServer()
     with listening(world):
-        asker = Asker("127.0.0.1", world.port, ROOT, ROOT_SECRET)
+        asker = RawClient("127.0.0.1", world.port, ROOT, ROOT_SECRET)
         iam = world.client("iam")
         iam.create_user(UserName="guest")
         made = iam.create_access_key(UserName="guest")["AccessKey"]

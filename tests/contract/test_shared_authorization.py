@@ -9,23 +9,23 @@ from typing import Any
 import pytest
 
 from tests.contract.test_iam_botocore import code_of
-from tests.fakes.s3_world import World, listening
+from tests.fakes.s3_server import S3TestServer, listening
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[World]:
-    with listening(World()) as found:
+def world() -> Iterator[S3TestServer]:
+    with listening(S3TestServer()) as found:
         yield found
 
 
-def account(world: World, name: str) -> tuple[str, Any]:
+def account(world: S3TestServer, name: str) -> tuple[str, Any]:
     """The id of a new account, and S3 for its owner."""
     changes = world.identity.changes
     made = world.in_loop(changes.create_account(name, deadline=world.clock.monotonic() + 10))
     return made.id, world.client("s3", made.access_keys[0].id, made.access_keys[0].secret)
 
 
-def test_a_buckets_policy_is_for_the_account_that_owns_it(world: World) -> None:
+def test_a_buckets_policy_is_for_the_account_that_owns_it(world: S3TestServer) -> None:
     """Whatever the policy gives to others: by it they would give themselves the rest."""
     _, owner = account(world, "owning")
     guest_id, guest = account(world, "visiting")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from typing import Any
 
-from tests.contract.versioning_story import refused
+from tests.contract.versioning_scenario import refused
 
 DATA = hashlib.shake_128(b"data").digest(2_000_003)
 KEY, OTHER = bytes(range(32)), bytes(32)
