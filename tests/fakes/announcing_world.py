@@ -1,4 +1,4 @@
-"""A cluster whose writes are told to others: to webhooks, to other endpoints. Clients do as the S3 face does."""
+"""Base class of the in-process clusters that test bucket notifications and replication."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.fakes.cluster_world import ClusterWorld, Dark
 
 
 class AnnouncingWorld(ClusterWorld):
-    """`run_once`: of the job that tells the others."""
+    """A cluster whose writes queue events, as the S3 API's do. Subclasses name the delivery job in `run_once`."""
 
     def run_once(self, engine: Engine) -> Awaitable[None]:
         raise NotImplementedError
@@ -53,9 +53,9 @@ class AnnouncingWorld(ClusterWorld):
             await asyncio.sleep(limits.EVENTS_INTERVAL_S)
 
     async def lose_power_at(self, moment: int, work: Callable[[], Awaitable[None]]) -> None:
-        """The node that takes the writes, and is in charge of telling, goes dark at its `moment`th message.
+        """Powers off node 1, which takes the writes and delivers their events, at its `moment`th message.
 
-        What it had acknowledged is told by then, or by the others.
+        The other nodes then deliver the remaining events.
         """
         left_over = [moment]
         name = self.node(1).name

@@ -1,23 +1,16 @@
-"""A cluster in one process: four nodes of four drives, real object layer, real locks, no socket, no file.
+"""A cluster in one process and in virtual time, with no sockets or files. By default it has 4 nodes of 4 drives.
 
-Time is virtual, messages take a moment, and any node can lose power at any message. Everything from
-node.app.engine down to the drive's catalog is the product's; in place of gRPC there is a call on the other
-node's handlers, in place of the heartbeats a verdict OFFLINE_AFTER_S after the cut.
+Everything from `Engine` down to the drive catalog is product code. RPCs are calls of the peer's handlers, and a
+node can lose power at any message. There are no heartbeats: peers declare it offline OFFLINE_AFTER_S later.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextvars
+import hashlib
 from collections import deque
-from collections.abc import (
-    AsyncIterator,
-    Awaitable,
-    Callable,
-    Coroutine,
-    Iterable,
-    Mapping,
-)
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from types import SimpleNamespace
@@ -34,13 +27,7 @@ from node.drives.gate import DriveGate
 from node.errors import HoldfastError, TargetDown, TargetFailed
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS
-from node.limits import (
-    DRIVE_UNLINK_AFTER_S,
-    MIB,
-    OFFLINE_AFTER_S,
-    QUIET_AFTER_S,
-    SUSPECT_AFTER_S,
-)
+from node.limits import DRIVE_UNLINK_AFTER_S, MIB, OFFLINE_AFTER_S, QUIET_AFTER_S, SUSPECT_AFTER_S
 from node.model.objects import NewObject
 from node.objects.store import ObjectStore
 from node.observe.condition import Avoidance
@@ -57,19 +44,21 @@ from node.shards.bodies import BytesBody
 from tests.fakes.memory_drive import Disk, MemoryDrive
 from tests.fakes.virtual_time import LoopClock, SeededRng, run_virtual
 
-__all__ = ["ClusterWorld", "Dark", "run_virtual", "simulate", "simulate_with"]
-
 T = TypeVar("T")
 
 HOP_S = 0.001
-BEAT_S = 0.5
-TICKET_S = 60.0  # what a request of a test may take, in virtual time
-NOW_S = 1_700_000_000.0
+HEARTBEAT_S = 0.5
+TICKET_S = 60.0  # in virtual time
 _life: contextvars.ContextVar[Life | None] = contextvars.ContextVar("life", default=None)
 
 
+def content(size: int, seed: int = 0) -> bytes:
+    """Returns reproducible data in which no two stripes are equal."""
+    return hashlib.shake_128(seed.to_bytes(8, "big")).digest(size)
+
+
 class Dark(Exception):
-    """The node that worked on the request lost power."""
+    """The node that was serving the request lost power."""
 
 
 class InlineCpu:
@@ -81,40 +70,25 @@ _SUBSYSTEMS = tuple(vars(Metrics()))
 
 
 class Notes:
-    """Stands in for the metrics; keeps what the tests ask for."""
+    """Accepts any metrics call. Tests replace the methods that they want to observe."""
 
     def __init__(self) -> None:
-        self.replaced: list[str] = []
-        self.rotten: list[str] = []
-        self.corrupt_reads = 0
-        self.steps: dict[
-            str, Avoidance
-        ] = {}  # how well a peer or drive does; preferred if nothing is said
-        for subsystem in _SUBSYSTEMS:
-            setattr(self, subsystem, self)
-
-    def shard_replaced(self, reason: str) -> None:
-        self.replaced.append(reason)
-
-    def corrupt_block(self, drive: str) -> None:
-        self.rotten.append(drive)
-
-    def corrupt_read(self) -> None:
-        self.corrupt_reads += 1
+        self.avoided: dict[str, Avoidance] = {}  # by peer name or drive path
+        vars(self).update(dict.fromkeys(_SUBSYSTEMS, self))
 
     def drive_step(self, drive: str) -> Avoidance:
-        return self.steps.get(drive, Avoidance.PREFERRED)
+        return self.avoided.get(drive, Avoidance.PREFERRED)
 
     def peers_from(self, step: Avoidance) -> list[str]:
-        return [name for name, reached in self.steps.items() if reached >= step]
+        return [name for name, reached in self.avoided.items() if reached >= step]
 
     def __getattr__(self, name: str) -> Callable[..., None]:
-        return lambda *_, **__: None
+        return vars(self).setdefault(name, lambda *_, **__: None)
 
 
 @dataclass(eq=False)
 class Life:
-    """One run of a node's process: its tasks end with it, and nothing of it is sent after it."""
+    """One run of a node's process. When it ends, its tasks are cancelled and it sends nothing more."""
 
     name: str
     incarnation: int
@@ -124,16 +98,16 @@ class Life:
 
 
 class FakeMembership:
-    """What one node believes of the others."""
+    """One node's view of the others."""
 
     def __init__(self, world: ClusterWorld, me: str) -> None:
         self._world = world
         self._me = me
         self._status = {name: Status.UP for name in world.names if name != me}
         self._changed_at = dict.fromkeys(self._status, world.clock.monotonic())
-        self._said: dict[str, int] = {}
+        self._published: dict[str, int] = {}
         self.changes = 0
-        self.heard: dict[str, int] = {}  # of it, by the others
+        self.heard: dict[str, int] = {}  # the published values that have reached the peers
         self._callbacks: list[Callable[[str, Status, Status], None]] = []
 
     @property
@@ -179,12 +153,12 @@ class FakeMembership:
         self._callbacks.append(callback)
 
     def published(self, name: str) -> int:
-        return self._said.get(name, 0)
+        return self._published.get(name, 0)
 
     def publish(self, name: str, version: int) -> None:
-        self._said[name] = version
+        self._published[name] = version
         asyncio.get_running_loop().call_later(
-            BEAT_S / 2, lambda: self.heard.__setitem__(name, version)
+            HEARTBEAT_S / 2, lambda: self.heard.__setitem__(name, version)
         )
 
     def verdict(self, peer: str, status: Status) -> None:
@@ -207,7 +181,7 @@ class FakeMembership:
 
 
 class FakePeers:
-    """node.rpc.client.Peers: guarded calls that become calls on the other node's handlers."""
+    """Replaces `node.rpc.client.Peers` with guarded calls of the peer's handlers."""
 
     def __init__(self, world: ClusterWorld, node: FakeNode) -> None:
         self._world = world
@@ -236,7 +210,7 @@ class FakePeers:
 
     async def open_upload(self, peer: str, header: bytes, *, deadline: float) -> FakeUpload:
         if self._node.membership.is_dead(peer):
-            raise TargetDown(f"{peer} is dead")
+            raise TargetDown(f"{peer} is offline")
         upload = FakeUpload(self._world, self._node.life, peer)
         await upload.open(header)
         return upload
@@ -245,12 +219,12 @@ class FakePeers:
         return FakeDownload(self._world, self._node.life, peer, header)
 
 
-_STANDSTILL_S = 3.0
-_WINDOW = 4  # messages under way
+_STALL_TIMEOUT_S = 3.0
+_WINDOW = 4  # messages in flight per stream
 
 
 class _Pipe:
-    """Messages from one node to another, a few under way at once; silent when either end is dark."""
+    """A stream between two nodes. It stalls when either has no power."""
 
     def __init__(self, world: ClusterWorld, life: Life, peer: str) -> None:
         self.world, self.life, self.peer = world, life, peer
@@ -259,27 +233,28 @@ class _Pipe:
         self.reply.add_done_callback(lambda f: f.cancelled() or f.exception())
         self.task: asyncio.Task[None] | None = None
 
-    async def bounded(self, step: Awaitable[T], bound_s: float = _STANDSTILL_S) -> T:
+    async def bounded(self, step: Awaitable[T], timeout_s: float = _STALL_TIMEOUT_S) -> T:
         try:
-            return await asyncio.wait_for(step, bound_s)
+            return await asyncio.wait_for(step, timeout_s)
         except TimeoutError:
-            raise TargetFailed(f"{self.peer} made no progress for {bound_s} s") from None
+            raise TargetFailed(f"{self.peer} made no progress for {timeout_s} s") from None
 
     def passes(self, what: str) -> bool:
         return self.world.sends(self.life, self.peer, what)
 
     def serving(self, task: asyncio.Task[None]) -> None:
-        self.world.streams.append(self)  # type: ignore[arg-type]
-        task.add_done_callback(lambda _: self.world.streams.remove(self))  # type: ignore[arg-type]
+        self.task = task
+        self.world.streams.append(self)
+        task.add_done_callback(lambda _: self.world.streams.remove(self))
 
     def close(self) -> None:
-        # A node without power says nothing, not even that it does not listen any more.
+        # A node without power cannot even close its streams.
         if self.task is not None and self.life.alive:
             self.task.cancel()
 
 
 class FakeUpload(_Pipe):
-    _unheard = 0
+    _buffered = 0
 
     async def open(self, header: bytes) -> None:
         if not self.passes("upload"):
@@ -299,14 +274,13 @@ class FakeUpload(_Pipe):
                 else:
                     self.reply.set_result(answer)
 
-        self.task = self.world.spawn(node.life, run())
-        self.serving(self.task)
+        self.serving(self.world.spawn(node.life, run()))
 
     def break_off(self) -> None:
-        """The receiver knows that the sender is dead."""
+        """Fails the stream after the receiver has declared the sender offline."""
         while self.queue.full():
             self.queue.get_nowait()
-        self.queue.put_nowait(TargetFailed("the sender is dead"))
+        self.queue.put_nowait(TargetFailed("the sender is offline"))
 
     async def _data(self) -> AsyncIterator[bytes]:
         while True:
@@ -323,13 +297,13 @@ class FakeUpload(_Pipe):
             raise TargetFailed(f"{self.peer}: the receiver gave up")
         if self.task is not None and self.passes("upload data"):
             await self.bounded(self.queue.put(item))
-        elif self._unheard < _WINDOW:
-            self._unheard += 1  # buffers on the way take some, whether anybody listens or not
+        elif self._buffered < _WINDOW:
+            self._buffered += 1  # network buffers accept some data even if the peer is off
         else:
             await self.bounded(asyncio.Event().wait())
 
     async def send(self, data: bytes | memoryview) -> None:
-        await self._put(bytes(data))  # its buffer is used again
+        await self._put(bytes(data))  # copy: the buffer is reused
 
     async def finish(self) -> bytes:
         await self._put(None)
@@ -357,8 +331,7 @@ class FakeDownload(_Pipe):
             if self.passes("download"):
                 await asyncio.sleep(HOP_S)
                 node = self.world.nodes[self.peer]
-                self.task = self.world.spawn(node.life, self._serve(node))
-                self.serving(self.task)
+                self.serving(self.world.spawn(node.life, self._serve(node)))
         item = await self.bounded(self.queue.get())
         if item is None:
             self._closed = True
@@ -368,18 +341,17 @@ class FakeDownload(_Pipe):
         return item
 
     def break_off(self) -> None:
-        """The node that serves knows that the reader is dead."""
+        """Ends the stream after the serving node has declared the reader offline."""
         if self.task is not None:
             self.task.cancel()
 
     async def _serve(self, node: FakeNode) -> None:
-        context = _context(self.life, 1e12)
-        stream = node.engine.storage.download(context, self._header)
+        stream = node.engine.storage.download(_context(self.life, 1e12), self._header)
         try:
             async for message in stream:
                 if not self.world.sends(node.life, self.life.name, "download data"):
                     return
-                await self.queue.put(bytes(message))  # its buffer is used again
+                await self.queue.put(bytes(message))  # copy: the buffer is reused
             await self.queue.put(None)
         except HoldfastError as error:
             await self.queue.put(error)
@@ -392,7 +364,7 @@ class FakeDownload(_Pipe):
 
 
 class FakeNode:
-    """One life of a node, over disks that outlive it. What node.app.engine needs of node.app.compose.Node."""
+    """Provides the `Host` that `Engine` is built on, for one run of a node. The disks outlive it."""
 
     def __init__(self, world: ClusterWorld, name: str, incarnation: int) -> None:
         self.name = name
@@ -419,8 +391,7 @@ class FakeNode:
         self.notify_bucket_change = self.notify_identity_change = None
         self.worker_revisions = lambda: (1 << 62, 1 << 62)
         self.bootstrap: Any = SimpleNamespace(end_of_move=world.end_of_move, is_stored=True)
-        self.handshake: Any = SimpleNamespace(rollback_check=None)
-        self.facts: Any = Notes()  # what nodes tell each other
+        self.facts: Any = Notes()
         self.guard = Guard(self.clock, self.rng, self.metrics)
         self.activity = self.guard.requests.activity
         self.arena = Arena(world.arena_bytes)
@@ -430,12 +401,13 @@ class FakeNode:
             world.drive_type(disk, self.arena.memory, self.clock.now) for disk in world.disks[name]
         ]
         for drive in self.drives:
-            drive.before_submit = lambda: world.sends(self.life, name, "verb")
+            drive.before_submit = lambda: world.sends(self.life, name, "drive op")
         paths = [f"/{name}/disk{i + 1}" for i in range(len(self.drives))]
         self.gate = DriveGate(
             list(zip(paths, self.drives, strict=True)), self.guard, self.clock, self.metrics
         )
         self.engine = Engine(self, world.topology(name))  # type: ignore[arg-type]
+        self.handlers = self.engine.handlers
         self.guard.requests.took = self.engine.throttle.client_impact.request_took
 
     def start(self) -> None:
@@ -453,22 +425,22 @@ class FakeNode:
 
 
 class ClusterWorld:
-    """The cluster. Make it inside of `run_virtual`, then `async with`."""
+    """The cluster. Use `simulate`, or create it inside `run_virtual` and enter it with `async with`."""
 
     drive_type = MemoryDrive
     node_type: type[FakeNode] = FakeNode
-    day_s = 86400.0  # of lifecycle rules
+    day_s = 86400.0  # length of a day in lifecycle rules
     webhooks: Mapping[str, Any] = {}
 
     replication_targets: Mapping[str, RemoteTargetConfig] = {}
     storage_classes: Mapping[str, str] = {}
 
     async def request(self, *_: Any, **__: Any) -> HttpResponse:
-        """The answer of another S3 endpoint."""
+        """Returns the response of a remote target."""
         raise NotImplementedError
 
     async def post(self, sender: str, url: str, data: bytes) -> int:
-        """A webhook's answer."""
+        """Returns the HTTP status of a webhook."""
         raise NotImplementedError
 
     def __init__(
@@ -487,7 +459,7 @@ class ClusterWorld:
         self.arena_bytes = arena_bytes
         self.names = tuple(f"node{number}:9002" for number in range(1, nodes + 1))
         self.drives_per_node = drives
-        # Pools by their number of nodes, and what Topology says of them.
+        # node count of each pool
         self.pools = pools or (nodes,)
         assert sum(self.pools) == nodes
         self.weights: tuple[int, ...] = (1, *(0 for _ in self.pools[1:]))
@@ -495,21 +467,21 @@ class ClusterWorld:
         self.revision = 0
         width = len(layout([drives] * self.pools[0])[0])
         self.parity = default_parity(self.pools[0], width // self.pools[0])
-        if parity is not None:
-            self.parity = parity
+        self.parity = self.parity if parity is None else parity
         rng = SeededRng(seed)
+        self._replacement_ids = SeededRng(seed + 77)
         self.cluster_id = rng.bytes(16)
         self.disks = {name: [Disk(rng.bytes(16)) for _ in range(drives)] for name in self.names}
         self.cut: set[frozenset[str]] = set()
         self.on_send: Callable[[str, str, str], None] = lambda sender, target, what: None
         self.on_receive: Callable[[str, str, str], None] = lambda sender, target, what: None
-        self.streams: list[FakeUpload | FakeDownload] = []  # that a node serves to another
+        self.streams: list[Any] = []
         self.lose: Callable[[str, str, str], bool] = lambda sender, target, what: False
         self.incarnations = 0
-        self._under_way: deque[Callable[[], None]] = deque()
+        self._in_flight: deque[Callable[[], None]] = deque()
         self.nodes: dict[str, FakeNode] = {}
 
-    # ---- life ------------------------------------------------------------------------------------
+    # ---- startup and topology ----
     def start(self) -> None:
         """Starts all nodes without waiting for their lock servers."""
         asyncio.get_running_loop().set_task_factory(_task_factory)
@@ -526,8 +498,7 @@ class ClusterWorld:
     async def __aexit__(self, *_: object) -> None:
         for node in self.nodes.values():
             node.life.alive = False
-            for task in list(node.life.tasks):
-                task.cancel()
+            _end(node.life)
         for _ in range(5):
             await asyncio.sleep(0)
         for node in self.nodes.values():
@@ -581,7 +552,7 @@ class ClusterWorld:
         )
 
     def place(self, *weights: int, only: Iterable[int] = ()) -> None:
-        """A change of placement: objects move from now on. `only` these nodes hear of it yet."""
+        """Changes the pool weights, which starts a rebalance. `only` limits which nodes learn of it."""
         self.former_weights, self.weights = self.weights, weights
         self.revision += 1
         self.tell(only)
@@ -593,7 +564,7 @@ class ClusterWorld:
             self.tell()
 
     def tell(self, only: Iterable[int] = ()) -> None:
-        """The topology as it is now, to nodes by number, or to all."""
+        """Gives the current topology to the nodes numbered in `only`, or to all."""
         for node in [self.node(number) for number in only] or self.up():
             self.in_life(node.life, lambda n=node: n.engine.adopt(self.topology(n.name), ()))
             self.in_life(node.life, node.engine.gauge)
@@ -605,13 +576,16 @@ class ClusterWorld:
         return self.nodes[self.names[number - 1]]
 
     def disk(self, slot: int) -> Disk:
-        """By slot of the first set."""
+        """Returns the disk in a slot of the first erasure set."""
         return self.disk_of(self.topology(self.names[0]).sets[0].slots[slot].drive_id)
 
     def disk_of(self, drive_id: bytes) -> Disk:
-        return next(d for disks in self.disks.values() for d in disks if d.drive_id == drive_id)
+        return next(disk for disk in self.all_disks() if disk.drive_id == drive_id)
 
-    # ---- running things --------------------------------------------------------------------------
+    def all_disks(self) -> list[Disk]:
+        return [disk for disks in self.disks.values() for disk in disks]
+
+    # ---- running code on a node ----
     def spawn(self, life: Life, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         context = contextvars.copy_context()
         context.run(_life.set, life)
@@ -623,7 +597,7 @@ class ClusterWorld:
         context.run(work)
 
     async def on(self, number: int, work: Callable[[ObjectStore, float], Awaitable[T]]) -> T:
-        """A request at a node; Dark when the node loses power over it."""
+        """Runs a request on a node. Raises `NodePoweredOff` if the node loses power meanwhile."""
         node = self.node(number)
         deadline = self.clock.monotonic() + TICKET_S
 
@@ -639,14 +613,14 @@ class ClusterWorld:
             task.cancel()
             raise
 
-    async def until(self, condition: Callable[[], bool], bound_s: float = 60.0) -> None:
-        async with asyncio.timeout(bound_s):
-            while not condition():  # noqa: ASYNC110 - of virtual time
+    async def until(self, condition: Callable[[], bool], timeout_s: float = 60.0) -> None:
+        async with asyncio.timeout(timeout_s):
+            while not condition():  # noqa: ASYNC110 - virtual time
                 await asyncio.sleep(0.05)
 
-    # ---- the wire --------------------------------------------------------------------------------
+    # ---- network ----
     def sends(self, life: Life, target: str, what: str) -> bool:
-        """One message of a node, to a peer or to a drive of its own; False: it is lost."""
+        """Returns whether a node's message to a peer or to a local drive is delivered."""
         if not life.alive:
             return False
         self.on_send(life.name, target, what)
@@ -676,7 +650,7 @@ class ClusterWorld:
             error: HoldfastError | None = None
             result = b""
             try:
-                got: Any = target.engine.handlers[method](context, payload)
+                got: Any = target.handlers[method](context, payload)
                 result = got if isinstance(got, bytes) else await got
             except HoldfastError as failed:
                 error = failed
@@ -696,14 +670,14 @@ class ClusterWorld:
             if self._arrives(life, target.life, method.name):
                 self.spawn(target.life, handle())
 
-        # First in, first out, as on a link: timers of the same moment ring in any order.
-        self._under_way.append(begin)
-        loop.call_later(HOP_S, lambda: self._under_way.popleft()())
+        # Keep FIFO order as a connection does; timers with equal times fire in any order.
+        self._in_flight.append(begin)
+        loop.call_later(HOP_S, lambda: self._in_flight.popleft()())
         return answer
 
-    # ---- power -----------------------------------------------------------------------------------
+    # ---- faults ----
     def power_off(self, number: int) -> None:
-        """At once and silent; may be called from `on_send`, in the middle of the node's own code."""
+        """Cuts a node's power immediately. May be called from `on_send`, in the middle of the node's own code."""
         node = self.node(number)
         node.life.alive = False
         node.life.off_at = self.clock.monotonic()
@@ -712,10 +686,10 @@ class ClusterWorld:
         loop = asyncio.get_running_loop()
         loop.call_soon(_end, node.life)
         life = node.life
-        loop.call_later(SUSPECT_AFTER_S, self._tell, life, Status.SUSPECT)
-        loop.call_later(OFFLINE_AFTER_S, self._tell, life, Status.DEAD)
+        loop.call_later(SUSPECT_AFTER_S, self._declare, life, Status.SUSPECT)
+        loop.call_later(OFFLINE_AFTER_S, self._declare, life, Status.DEAD)
 
-    def _tell(self, life: Life, status: Status) -> None:
+    def _declare(self, life: Life, status: Status) -> None:
         if self.nodes[life.name].life is not life:
             return
         for other in self.up():
@@ -731,10 +705,10 @@ class ClusterWorld:
             if not other.life.alive:
                 node.membership.verdict(other.name, Status.DEAD)
         self.in_life(node.life, node.start)
-        await asyncio.sleep(BEAT_S)
+        await asyncio.sleep(HEARTBEAT_S)
         for other in self.up():
             if other.name != name:
-                # A new incarnation: the old one is dead, whatever was known of it until now.
+                # A new incarnation implies that the old one is offline.
                 for status in (Status.DEAD, Status.UP):
                     self.in_life(
                         other.life, lambda o=other, s=status: o.membership.verdict(name, s)
@@ -742,35 +716,35 @@ class ClusterWorld:
         await self.until(lambda: not node.engine.locks.table.recovering)
 
     async def replace(self, number: int, drive: int) -> Disk:
-        """A node without power gets an empty drive, starts, and every node hears of it."""
+        """Gives a powered-off node an empty drive, starts the node and updates every node's topology."""
         name = self.names[number - 1]
         assert not self.nodes[name].life.alive
-        self.rng = getattr(self, "rng", SeededRng(self.seed + 77))
-        fresh = self.disks[name][drive] = Disk(self.rng.bytes(16), replaced=True)
+        fresh = self.disks[name][drive] = Disk(self._replacement_ids.bytes(16), replaced=True)
         await self.power_on(number)
+        self.tell()
+        await asyncio.sleep(
+            HEARTBEAT_S + 3.5
+        )  # until all peers know and the drive has been checked
         for node in self.up():
-            self.in_life(node.life, lambda n=node: n.engine.adopt(self.topology(n.name), ()))
             self.in_life(node.life, node.engine.gauge)
-        await asyncio.sleep(BEAT_S + 3.5)  # heard by all, and checked once
-        for node in self.up():
-            self.in_life(node.life, node.engine.gauge)
-        await asyncio.sleep(BEAT_S)
+        await asyncio.sleep(HEARTBEAT_S)
         return fresh
 
     async def notice(self) -> None:
-        """Until every verdict on a cut is in."""
+        """Waits until the peers have declared a powered-off node offline."""
         await asyncio.sleep(OFFLINE_AFTER_S + 0.5)
 
-    # ---- checks ----------------------------------------------------------------------------------
+    # ---- repair ----
     async def repair(self, rounds: int = 40) -> None:
-        """Rounds of the repair job on every node until no queue has anything; AssertionError if one stays."""
+        """Runs the resolver and the repair job on every node until all queues are empty."""
         for _ in range(rounds):
             for node in self.up():
                 await self.spawn(node.life, node.engine.resolver.round())
                 await self.spawn(node.life, node.engine.repairs.round())
             await asyncio.sleep(2.0)
             if not any(self.pending()):
-                await asyncio.sleep(DRIVE_UNLINK_AFTER_S + 1)  # what nobody refers to has gone
+                # Unreferenced shard files are unlinked.
+                await asyncio.sleep(DRIVE_UNLINK_AFTER_S + 1)
                 return
         raise AssertionError(
             [
@@ -781,7 +755,7 @@ class ClusterWorld:
         )
 
     def pending(self) -> list[int]:
-        """Per drive that runs: undecided writes and queued repairs."""
+        """Returns the number of in-doubt writes and queued repairs of each online drive."""
         return [
             drive.catalog.queue_depth + sum(map(len, drive.catalog.in_doubt.values()))
             for node in self.up()
@@ -793,7 +767,7 @@ class ClusterWorld:
         deadline = self.clock.monotonic() + TICKET_S
         return await self.spawn(node.life, node.engine.census.take(deadline=deadline))
 
-    # ---- shorthand -------------------------------------------------------------------------------
+    # ---- requests ----
     async def bucket(self, name: str = "bucket", at: int = 1) -> None:
         await self.on(at, lambda o, d: o.create_bucket(name, "root", deadline=d))
 
@@ -817,7 +791,7 @@ class ClusterWorld:
         await self.on(at, lambda o, d: o.delete(bucket, key, deadline=d))
 
     async def cut_short(self, number: int, messages: int, work: Coroutine[Any, Any, Any]) -> None:
-        """`work` of a node that loses power with this message of its own, if it sends so many."""
+        """Runs `work` on a node that loses power at its `messages`th message, if it sends that many."""
         node, left = self.node(number), messages
 
         def sent(sender: str, _target: str, _what: str) -> None:
@@ -866,14 +840,14 @@ W = TypeVar("W", bound=ClusterWorld)
 def simulate(
     test: Callable[[ClusterWorld], Coroutine[Any, Any, None]], **options: Any
 ) -> ClusterWorld:
-    """Runs `test` on a fresh cluster in virtual time; an error nobody looked at fails it, too."""
+    """Runs `test` on a new cluster in virtual time. An unhandled exception in any task fails it too."""
     return simulate_with(ClusterWorld, test, **options)
 
 
 def simulate_with(
     kind: Callable[..., W], test: Callable[[W], Coroutine[Any, Any, None]], **options: Any
 ) -> W:
-    """The same on a cluster that `kind` makes of the options."""
+    """Like `simulate`, with the cluster class `kind`."""
     unhandled: list[BaseException] = []
 
     def note(_loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
@@ -889,10 +863,10 @@ def simulate_with(
         world = run_virtual(main())
     except Exception as error:
         for other in unhandled[:5]:
-            error.add_note(f"and nobody looked at: {other!r}")
+            error.add_note(f"unhandled in a task: {other!r}")
         raise
     if unhandled:
         raise ExceptionGroup(
-            "nobody looked at these", [e for e in unhandled if isinstance(e, Exception)]
+            "unhandled exceptions in tasks", [e for e in unhandled if isinstance(e, Exception)]
         )
     return world

@@ -1,13 +1,14 @@
-"""A drive in memory: the real catalog code over rows in a sorted dict, shard files in bytearrays.
+"""An in-memory drive: the real catalog code over a sorted dict, with shard files in bytearrays.
 
-What was not flushed is gone after `power_off`, as on the real drive; `MemoryEngine` is checked against
-RocksDB by tests/contract/test_drive_fake.py.
+As on a real drive, `power_off` discards unflushed writes. tests/contract/test_drive_fake.py compares `MemoryEngine`
+with RocksDB.
 """
 
 from __future__ import annotations
 
 import asyncio
 import bisect
+import os
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
@@ -28,18 +29,19 @@ from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
 from node.storage_engine.faults import DriveError
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
+from node.storage_engine.shards.verify import scan_blocks
 
 DELAY_S = 0.0005
 
 
 class MemoryEngine:
-    """node.storage_engine.catalog.engine.Engine without a disk."""
+    """Implements the catalog's `Engine` without a disk."""
 
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes] = {}
         self._order: list[bytes] = []
         self.shards: dict[bytes, bytes] = {}
-        self._undo: list[list[tuple[bool, bytes, bytes | None]]] = []  # a list for each batch
+        self._undo: list[list[tuple[bool, bytes, bytes | None]]] = []  # one list per batch
 
     def get(self, row: bytes) -> bytes | None:
         return self.rows.get(row)
@@ -77,17 +79,17 @@ class MemoryEngine:
 
     @property
     def unsynced(self) -> int:
-        """Batches that a power-off may undo."""
+        """The number of batches that a power-off may undo."""
         return len(self._undo)
 
     def flush(self, batches: int | None = None) -> None:
-        """Makes the oldest `batches` durable, all of them when no number is given."""
+        """Makes the oldest `batches` durable, by default all."""
         del self._undo[:batches]
 
     def forget_unsynced(self, kept: int = 0) -> None:
-        """A power-off: what came after the last flush never was, but for its first `kept` batches.
+        """Undoes the unflushed batches except the first `kept`, as a power-off does.
 
-        The log of a catalog is read up to its first broken record, so what is left is a beginning.
+        The write-ahead log is replayed up to its first broken record, so the surviving batches are a prefix.
         """
         for batch in reversed(self._undo[kept:]):
             for shard, name, value in reversed(batch):
@@ -95,10 +97,8 @@ class MemoryEngine:
         self._undo.clear()
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        names = self._order[bisect.bisect_left(self._order, start) :]
-        for name in names:
-            if name >= end:
-                return
+        order = self._order
+        for name in order[bisect.bisect_left(order, start) : bisect.bisect_left(order, end)]:
             yield name, self.rows[name]
 
     def cursor(self, end: bytes) -> MemoryCursor:
@@ -130,10 +130,10 @@ class MemoryCursor:
 
 
 class Disk:
-    """What outlives a process: the rows, the shard files, and how sick the drive is."""
+    """The state that outlives a process: catalog rows, shard files and injected faults."""
 
     def __init__(self, drive_id: bytes, *, replaced: bool = False) -> None:
-        """`replaced`: it joins a formed cluster in the place of a lost one."""
+        """`replaced` marks a replacement drive in an existing cluster."""
         self.drive_id = drive_id
         self.replaced = replaced
         self.engine = MemoryEngine()
@@ -145,14 +145,14 @@ class Disk:
         self.refuse: Callable[[drive_ops.DriveOp], DriveFault | None] = lambda op: None
         self.seen: Callable[[drive_ops.DriveOp], None] = lambda op: None
 
-    # The drive as the catalog's measure of space.
+    # The catalog's free space check.
     def need(self, count: int) -> None:
         if self.full:
             raise DriveError(DriveFault.NO_SPACE, "full, for the test")
 
 
 class MemoryDrive:
-    """node.drives.gate.DriveService over a Disk: one life of its process."""
+    """Implements `DriveService` on a `Disk`, for one run of the drive process."""
 
     on_change: Callable[[bool], None] | None = None
     on_failed: Callable[[bytes], None] | None = None
@@ -198,18 +198,17 @@ class MemoryDrive:
         }
         self.stages: dict[bytes, bytearray] = {}
         self._identity_version = 0
-        self._touched: dict[bytes, float] = {}  # when a file being written was last written to
+        self._touched: dict[bytes, float] = {}  # last write to each staged file
         self._wall = wall
         self._lazy: asyncio.TimerHandle | None = None
         self._remains = DeferredUnlinks(self._owned, DRIVE_UNLINK_AFTER_S, time)
         self._waiting: list[Callable[[], None]] = []
-        self.before_submit: Callable[[], bool] = lambda: True  # False: the message is lost
+        self.before_submit: Callable[[], bool] = lambda: True  # returns False to drop the request
         for data_id in list(disk.files):
-            # The sweep: files that no row of the catalog knows.
+            # Delete orphaned files, as the startup sweep does.
             if not self._owned(data_id):
                 del disk.files[data_id]
 
-    # ---- the service -----------------------------------------------------------------------------
     def start(self) -> None:
         self.running = True
         if self.on_change is not None:
@@ -219,7 +218,7 @@ class MemoryDrive:
         self.running = False
 
     def restart(self) -> None:
-        raise AssertionError("a drive in memory is never condemned")
+        raise AssertionError("an in-memory drive must not be restarted")
 
     def power_off(self) -> None:
         self.running = False
@@ -228,7 +227,7 @@ class MemoryDrive:
         self.disk.engine.forget_unsynced()
 
     def unhang(self) -> None:
-        """What piled up while the drive hung is done now."""
+        """Serves the requests that queued up while the drive was hung."""
         self.disk.hung = False
         waiting, self._waiting = self._waiting, []
         for work in waiting:
@@ -266,9 +265,8 @@ class MemoryDrive:
     def send(self, frame: bytes, answered: Callable[[bytes | HoldfastError], None]) -> None:
         self.submit(frame).add_done_callback(lambda f: answered(f.exception() or f.result()))  # type: ignore[arg-type]
 
-    # ---- verbs -----------------------------------------------------------------------------------
     def answer(self, frame: bytes) -> tuple[drive_ops.Reply, bool]:
-        """-> the answer, and whether it waits for a flush."""
+        """Returns the reply, and whether it must wait for a flush."""
         drive_id, op = frame[:16], drive_ops.decode_op(frame[16:])
         try:
             if drive_id != self.disk.drive_id and not isinstance(op, drive_ops.Check):
@@ -322,7 +320,7 @@ class MemoryDrive:
                     self.disk.files.pop(data_id, None)
 
     def housekeep(self, now_s: float) -> None:
-        """What node.storage_engine.store does every minute; `now_s`: of the wall clock."""
+        """Drops stale staged files, as a real drive does every minute. `now_s` is wall clock time."""
         for data_id, since_s in list(self._touched.items()):
             if since_s < now_s - DRIVE_STAGE_IDLE_S:
                 self._touched.pop(data_id)
@@ -353,8 +351,7 @@ class MemoryDrive:
                 stage = self._stage(op.data_id)
                 self._touched[op.data_id] = self._wall()
                 end = op.offset + op.length
-                if len(stage) < end:
-                    stage.extend(bytes(end - len(stage)))
+                stage.extend(bytes(max(0, op.offset - len(stage))))
                 stage[op.offset : end] = self._arena[op.arena_offset : op.arena_offset + op.length]
             case drive_ops.StageSync():
                 stage = self._stage(op.data_id)
@@ -370,9 +367,9 @@ class MemoryDrive:
             case drive_ops.ShardRead():
                 at = op.offset
                 for length, arena_offset in ((op.length, op.arena_offset), *op.more):
-                    data = self._file(op.data_id)[at : at + length]
-                    self._arena[arena_offset : arena_offset + len(data)] = data
-                    at += len(data)
+                    with memoryview(self._file(op.data_id))[at : at + length] as data:
+                        self._arena[arena_offset : arena_offset + len(data)] = data
+                        at += len(data)
                 return drive_ops.Count(at - op.offset), False
             case drive_ops.ShardCheck():
                 return self._check(op), False
@@ -432,16 +429,12 @@ class MemoryDrive:
 
 
 def check_frames(data: bytes, data_id: bytes) -> None:
-    """What node.storage_engine.shards.verify does to a file, on bytes."""
+    """Verifies a whole shard file."""
     scan_frames(data, data_id, 0, 1 << 62)
 
 
 def scan_frames(data: bytes, data_id: bytes, block: int, max_bytes: int) -> tuple[int, int]:
-    """The same to a piece of it."""
-    import os
-
-    from node.storage_engine.shards.verify import scan_blocks
-
+    """Verifies part of a shard file with the product's `scan_blocks`."""
     descriptor = os.memfd_create("shard")
     try:
         os.write(descriptor, data)

@@ -1,4 +1,4 @@
-"""A cluster whose buckets migrate from another endpoint: the same cluster, by its S3 face."""
+"""An in-process cluster that migrates a bucket from its own S3 API."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 class Moving(Mirrored):
-    """`there` migrates to `here`."""
+    """Migrates the bucket SOURCE to HERE."""
 
     async def source(self, **settings: str) -> None:
         await self.make(SOURCE, **settings)
@@ -44,10 +44,10 @@ class Moving(Mirrored):
         assert found is not None
         return found
 
-    async def work(self, until: Callable[[Job], bool], bound_s: float = 900.0) -> Job:
-        """All nodes that run do their part until the document says so."""
-        end = self.clock.monotonic() + bound_s
-        while not until(job := await self.job(self.first_up())):
+    async def work(self, until: Callable[[Job], bool], timeout_s: float = 900.0) -> Job:
+        """Runs the migration worker on every online node until the job satisfies `until`."""
+        end = self.clock.monotonic() + timeout_s
+        while not until(job := await self.job(self.last_up())):
             assert self.clock.monotonic() < end, job
             turns = [
                 self.spawn(node.life, node.engine.migration.worker.run_once()) for node in self.up()
@@ -60,7 +60,7 @@ class Moving(Mirrored):
         return job
 
     async def client(self, work: Callable[[Any, float], Awaitable[T]], *, at: int = 2) -> T:
-        """A request as the S3 face makes it: it finds what is not copied yet, too."""
+        """Runs a request as the S3 API does, reading through to the source."""
         store = self.node(at).engine.migration.store
         return await self.on(at, lambda _, deadline: work(store, deadline))
 
@@ -75,7 +75,7 @@ class Moving(Mirrored):
         return await self.client(read, at=at)
 
     async def finish(self) -> None:
-        """Forced, and seen through."""
+        """Forces the migration to finish and waits for it."""
         job_store = self.node(2).engine.migration.job_store
         end = self.clock.monotonic() + 900
         await job_store.change(
@@ -87,11 +87,11 @@ class Moving(Mirrored):
                 await asyncio.wait({self.spawn(node.life, node.engine.migration.worker.run_once())})
             await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
 
-    def first_up(self) -> int:
+    def last_up(self) -> int:
         return self.names.index(self.up()[-1].name) + 1
 
     async def task(self, task: Task) -> Job:
-        """Asks for it and sees it through."""
+        """Queues `task` and waits for its report."""
         before = await self.job()
         job_store = self.node(2).engine.migration.job_store
         await job_store.change(

@@ -1,11 +1,9 @@
-"""Time that passes only when everybody waits, and randomness that repeats itself.
-
-A test of an hour's timers takes milliseconds, and comes out the same on a busy machine.
-"""
+"""An event loop with virtual time, which advances only when all tasks wait, and a seeded random generator."""
 
 from __future__ import annotations
 
 import asyncio
+import gc
 import random
 import selectors
 from collections.abc import Coroutine, Mapping, Sequence
@@ -16,7 +14,7 @@ NOW_S = 1_700_000_000.0
 
 
 class _Selector(selectors.BaseSelector):
-    """Nothing is ever ready; waiting makes time pass. To wait for ever is a deadlock."""
+    """Advances the virtual time instead of waiting for I/O."""
 
     def __init__(self) -> None:
         self.now_s = 1000.0
@@ -52,14 +50,19 @@ def run_virtual(main: Coroutine[Any, Any, T]) -> T:
     loop = _VirtualLoop()
     unhandled: list[dict[str, Any]] = []
     loop.set_exception_handler(lambda _, context: unhandled.append(context))
-    with asyncio.Runner(loop_factory=lambda: loop) as runner:
-        result = runner.run(main)
+    thresholds = gc.get_threshold()
+    gc.set_threshold(20_000)  # as in a node; the default spends much of a test on collections
+    try:
+        with asyncio.Runner(loop_factory=lambda: loop) as runner:
+            result = runner.run(main)
+    finally:
+        gc.set_threshold(*thresholds)
     assert not unhandled, unhandled
     return result
 
 
 class LoopClock:
-    """node.runtime.ports.Clock of the loop that runs."""
+    """Implements `Clock` with the time of the running loop."""
 
     def monotonic(self) -> float:
         return asyncio.get_running_loop().time()
@@ -72,7 +75,7 @@ class LoopClock:
 
 
 class SeededRng:
-    """node.runtime.ports.Rng."""
+    """Implements `Rng` reproducibly."""
 
     def __init__(self, seed: int | str = 7) -> None:
         self._random = random.Random(seed)

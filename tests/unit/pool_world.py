@@ -1,7 +1,4 @@
-"""A cluster that grows and shrinks, on drives that are a dictionary: every node's forming and pools, no wire.
-
-Nodes know of each other what heartbeats would say; a step of the world lets all of them look and learn.
-"""
+"""Each node's `Bootstrap` and `PoolManager` on in-memory drives, with direct calls instead of RPCs and heartbeats."""
 
 from __future__ import annotations
 
@@ -27,7 +24,7 @@ GROWN = f"{FIRST} + node{{5...8}}:9002/data/disk{{1...2}}"
 
 
 class PoolNode:
-    """One life of a node. `pools` is there when it knows its cluster."""
+    """One run of a node. It also serves as its own membership view."""
 
     def __init__(self, world: PoolWorld, name: str, volumes: str) -> None:
         self.world, self.name = world, name
@@ -35,7 +32,6 @@ class PoolNode:
         drives = World(volumes)
         drives.content = world.drives.content
         self.settings = drives.settings(name)
-        self.forming: Bootstrap
         world.drives.seed += 1
         self.clock = SteppedClock()
 
@@ -73,7 +69,6 @@ class PoolNode:
     def topology(self) -> Topology:
         return build_topology(self.settings, self.cluster)
 
-    # ---- what heartbeats say -------------------------------------------------------------------------
     def published(self, name: str) -> int:
         return {
             LEVEL: self.level,
@@ -108,7 +103,7 @@ class PoolNode:
     async def shake_hands(self, peer: str, deadline: float) -> tuple[str, ...]:
         other = self.world.nodes.get(peer)
         if other is None or peer in self.world.drives.dark:
-            raise Unavailable("it is dark")
+            raise Unavailable("it is offline")
         if other.forming.cluster is not None:
             self.forming.learn(other.cluster)
         if self.forming.cluster is not None:
@@ -148,20 +143,20 @@ class PoolWorld:
         return [node for name, node in self.nodes.items() if name not in self.drives.dark]
 
     async def step(self) -> None:
-        """Every node meets every other one, stores what it learnt, and looks whether a change goes on."""
+        """Lets all nodes exchange handshakes, store their formats and advance any pool change."""
         for node in self.living():
             for other in self.living():
                 if other is not node:
                     await node.shake_hands(other.name, 1e9)
             await node.forming.store()
-        for _ in range(200):  # those that wait for their cluster sleep in between
+        for _ in range(200):  # lets the waiting nodes poll
             await asyncio.sleep(0)
         for node in self.living():
             if node.forming.cluster is not None:
                 await node.pools.run_once()
 
     async def until(self, change: str) -> None:
-        """`change`: as models.Pools has it."""
+        """Steps until every node reports `change`, as named in `models.Pools`."""
         for _ in range(12):
             known = [node.forming.cluster for node in self.living()]
             if all(c is not None and change_of(c) == change for c in known):
@@ -170,7 +165,7 @@ class PoolWorld:
         raise AssertionError([(node.name, node.forming.waiting_for) for node in self.living()])
 
     async def formed(self) -> None:
-        """The first pool serves, and all of its nodes list the second."""
+        """Bootstraps the first pool and restarts its nodes with the second pool listed."""
         self.start(1, 2, 3, 4, volumes=FIRST)
         await asyncio.gather(*(node.running for node in self.living()))
         self.start(1, 2, 3, 4, 5, 6, 7, 8)

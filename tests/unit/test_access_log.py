@@ -1,4 +1,4 @@
-"""Access logs: lines become objects in time, wait while nobody takes them, and never fill the node."""
+"""Tests of access log batching, retry and its memory limit."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SETTINGS = {TARGET: target_setting(Target("logs", "photos/"))}
 
 
 class Receiver:
-    """A target bucket that may refuse."""
+    """A target bucket whose writes can fail."""
 
     def __init__(self) -> None:
         self.objects: dict[str, bytes] = {}
@@ -44,8 +44,8 @@ class Receiver:
         self.log.note(info, lambda _: text)
 
 
-def test_lines_go_together_once_they_are_old_or_many() -> None:
-    async def story() -> None:
+def test_lines_are_batched_by_age_and_size() -> None:
+    async def scenario() -> None:
         there = Receiver()
         there.note("nobody asked", on=False)
         there.note("one")
@@ -62,13 +62,13 @@ def test_lines_go_together_once_they_are_old_or_many() -> None:
         await there.log.deliver()
         assert len(there.objects) == 2
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_partitioned_names_have_the_day_of_the_requests_or_of_the_delivery() -> None:
+def test_partitioned_keys_use_event_or_delivery_date() -> None:
     day_s = 86400.0
 
-    async def story() -> None:
+    async def scenario() -> None:
         there = Receiver()
         for text in ("first", "second"):
             there.note(text, dates=PartitionDateSource.EVENT)
@@ -89,11 +89,11 @@ def test_partitioned_names_have_the_day_of_the_requests_or_of_the_delivery() -> 
         assert first[1] < second[1] < both[1]
         assert first[2] == second[2] == "00-00-00"
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_lines_wait_for_a_target_that_fails_and_are_dropped_beyond_their_room() -> None:
-    async def story() -> None:
+def test_lines_are_retried_and_dropped_beyond_the_buffer_limit() -> None:
+    async def scenario() -> None:
         there = Receiver()
         there.failure = QuorumLost("too few drives")
         line = "x" * (limits.MIB - 1)
@@ -104,19 +104,19 @@ def test_lines_wait_for_a_target_that_fails_and_are_dropped_beyond_their_room() 
         there.failure = None
         await there.log.deliver()
         assert sum(map(len, there.objects.values())) == limits.ACCESS_LOG_WAITING_BYTES
-        there.note("again")  # there is room again
+        there.note("again")  # fits again
         there.failure = NoSuchBucket()
         await there.log.deliver(everything=True)
-        assert there.dropped == 4  # nobody will ever take it
+        assert there.dropped == 4  # the target bucket is gone
         there.failure = None
         await there.log.deliver(everything=True)
         assert len(there.objects) == 1
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_a_node_writes_its_lines_into_the_cluster() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_node_delivers_lines_to_target_bucket() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket("photos")
         await world.bucket("logs")
         await world.on(
@@ -138,4 +138,4 @@ def test_a_node_writes_its_lines_into_the_cluster() -> None:
         await world.spawn(world.node(1).life, objects.cases.access_log.deliver(everything=True))
         assert await world.keys(bucket="logs") == []
 
-    simulate(story)
+    simulate(scenario)

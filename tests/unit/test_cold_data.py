@@ -1,4 +1,4 @@
-"""Lifecycle rules move data to another endpoint: read as before, never lost, and nothing is left there for good."""
+"""Tests of lifecycle transitions to cold storage: data stays readable, and the remote target keeps no orphans."""
 
 from __future__ import annotations
 
@@ -16,8 +16,7 @@ from node.model.objects import ByteRange
 from node.object_jobs import cold_storage, cold_transfer
 from node.objects import cold_reader as cold_reading
 from node.runtime.http import HttpResponse
-from tests.fakes.cluster_world import simulate_with
-from tests.unit.test_objects_everyday import content
+from tests.fakes.cluster_world import content, simulate_with
 from tests.unit.test_objects_moving import move
 from tests.unit.test_objects_replication import TO_COPY, Mirrored
 
@@ -34,7 +33,7 @@ LARGE = content(2 * MIB + 17)
 
 
 class Archiving(Mirrored):
-    """A cluster that is its own archive."""
+    """A cluster that uses one of its own buckets as cold storage."""
 
     day_s = DAY_S
     storage_classes = {"COLD": f"default/{THERE}"}
@@ -47,7 +46,7 @@ class Archiving(Mirrored):
         await asyncio.sleep(DAY_S - self.clock.now() % DAY_S + 1)
 
     async def work(self, turns: int = 3) -> None:
-        """Of both jobs, at every node that is up."""
+        """Runs the lifecycle and cold storage jobs on every online node."""
         for _ in range(turns):
             for node in self.up():
                 for turn in (node.engine.lifecycle.run_once, node.engine.cold.run_once):
@@ -65,12 +64,12 @@ def small_and_quick(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(module, "COLD_BLOCK_BYTES", BLOCK)
 
 
-def run(story: Callable[[Archiving], Awaitable[None]]) -> None:
-    simulate_with(Archiving, story)  # type: ignore[arg-type]
+def run(scenario: Callable[[Archiving], Awaitable[None]]) -> None:
+    simulate_with(Archiving, scenario)  # type: ignore[arg-type]
 
 
-def test_moved_objects_are_read_as_before_and_leave_no_shards_here() -> None:
-    async def story(world: Archiving) -> None:
+def test_transitioned_object_stays_readable() -> None:
+    async def scenario(world: Archiving) -> None:
         await world.begin()
         await world.write("k", LARGE, metadata={"a": "b"})
         await world.write("small", b"1")
@@ -95,11 +94,11 @@ def test_moved_objects_are_read_as_before_and_leave_no_shards_here() -> None:
         assert cold.storage_class(await world.record("copy")) == "STANDARD"
         assert await world.get("copy") == LARGE
 
-    run(story)
+    run(scenario)
 
 
-def test_the_endpoint_is_down_and_nobody_says_that_the_object_is_not_there() -> None:
-    async def story(world: Archiving) -> None:
+def test_target_failure_is_never_reported_as_missing_key() -> None:
+    async def scenario(world: Archiving) -> None:
         await world.begin()
         await world.write("k", LARGE)
         await world.midnight()
@@ -116,12 +115,12 @@ def test_the_endpoint_is_down_and_nobody_says_that_the_object_is_not_there() -> 
         world.fault = lambda method, url: None
         assert await world.get("k") == LARGE
 
-    run(story)
+    run(scenario)
 
 
 @pytest.mark.parametrize("moment", [40, 75, 98, 110, 130])  # before, during and after the upload
-def test_a_node_that_loses_power_over_it_loses_nothing_and_leaves_nothing(moment: int) -> None:
-    async def story(world: Archiving) -> None:
+def test_power_off_during_transition_loses_and_leaks_nothing(moment: int) -> None:
+    async def scenario(world: Archiving) -> None:
         await world.begin()
         await world.write("k", LARGE)
         await world.midnight()
@@ -139,13 +138,13 @@ def test_a_node_that_loses_power_over_it_loses_nothing_and_leaves_nothing(moment
         assert len(await world.keys(bucket=THERE)) == 1, "what no record names is gone there"
         assert {node.engine.cold.status.objects for node in world.up()} >= {1}
 
-    run(story)
+    run(scenario)
 
 
 class Apart(Archiving):
-    """Its archive is another machine, and the first node has power for a second after it was told of the data there.
+    """A cluster with separate cold storage, whose node 1 loses power a second after it first reads data back.
 
-    What that node commits by then reaches no other one.
+    Its commits during that second reach no other node.
     """
 
     kept: dict[str, bytes] | None = None
@@ -178,8 +177,8 @@ class Apart(Archiving):
 
 
 @pytest.mark.parametrize("nodes", [2, 4])
-def test_a_record_that_only_dark_drives_have_names_nothing_that_was_deleted(nodes: int) -> None:
-    async def story(world: Apart) -> None:
+def test_cold_data_referenced_only_by_offline_drives_is_kept(nodes: int) -> None:
+    async def scenario(world: Apart) -> None:
         await world.begin()
         await world.write("k", LARGE)
         await world.midnight()
@@ -199,11 +198,11 @@ def test_a_record_that_only_dark_drives_have_names_nothing_that_was_deleted(node
         assert await world.get("k") == LARGE
         assert len(world.kept or {}) == (cold.storage_class(await world.record()) == "COLD")
 
-    simulate_with(Apart, story, nodes=nodes)  # type: ignore[arg-type]
+    simulate_with(Apart, scenario, nodes=nodes)  # type: ignore[arg-type]
 
 
-def test_an_endpoint_that_loses_power_before_it_answers_keeps_nothing_for_good() -> None:
-    """It has the data, and nobody here was told."""
+def test_lost_upload_response_leaves_no_orphan() -> None:
+    """The target stores the data, but its response is lost."""
 
     class Deaf(Archiving):
         taken = 0
@@ -216,7 +215,7 @@ def test_an_endpoint_that_loses_power_before_it_answers_keeps_nothing_for_good()
                     raise Unavailable("cannot be reached (ReadError)")
             return answer
 
-    async def story(world: Deaf) -> None:
+    async def scenario(world: Deaf) -> None:
         await world.begin()
         await world.write("k", LARGE)
         await world.midnight()
@@ -230,11 +229,11 @@ def test_an_endpoint_that_loses_power_before_it_answers_keeps_nothing_for_good()
         assert len(await world.keys(bucket=THERE)) == 1 and world.taken == 2
         assert await world.get("k") == LARGE
 
-    simulate_with(Deaf, story)
+    simulate_with(Deaf, scenario)
 
 
-def test_what_is_deleted_or_overwritten_here_goes_there() -> None:
-    async def story(world: Archiving) -> None:
+def test_deleted_versions_are_removed_from_target() -> None:
+    async def scenario(world: Archiving) -> None:
         await world.begin(versioning="Enabled")
         for number in range(2):
             await world.write("k", LARGE[number:])
@@ -257,11 +256,11 @@ def test_what_is_deleted_or_overwritten_here_goes_there() -> None:
         with pytest.raises(NoSuchKey):
             await world.get("gone")
 
-    run(story)
+    run(scenario)
 
 
-def test_what_a_deleted_bucket_had_there_goes() -> None:
-    async def story(world: Archiving) -> None:
+def test_deleted_bucket_is_removed_from_target() -> None:
+    async def scenario(world: Archiving) -> None:
         await world.begin()
         await world.write("k", LARGE)
         await world.midnight()
@@ -275,11 +274,11 @@ def test_what_a_deleted_bucket_had_there_goes() -> None:
         assert await world.keys(bucket=THERE) == []
         assert all(node.engine.cold.status.problem == "" for node in world.up())
 
-    run(story)
+    run(scenario)
 
 
-def test_a_restored_object_is_here_for_its_days() -> None:
-    async def story(world: Archiving) -> None:
+def test_restored_copy_is_local_until_it_expires() -> None:
+    async def scenario(world: Archiving) -> None:
         await world.begin()
         await world.write("k", LARGE)
         with pytest.raises(CodedError, match="storage class"):
@@ -304,10 +303,10 @@ def test_a_restored_object_is_here_for_its_days() -> None:
         assert cold.RESTORE_HEADER not in record.headers and cold.storage_class(record) == "COLD"
         assert await world.get("k") == LARGE
 
-    run(story)
+    run(scenario)
 
 
-def test_an_object_that_is_overwritten_while_its_restored_copy_expires_keeps_its_data() -> None:
+def test_overwrite_survives_expiry_of_restored_copy() -> None:
     class Overwriting(Archiving):
         armed = False
 
@@ -317,7 +316,7 @@ def test_an_object_that_is_overwritten_while_its_restored_copy_expires_keeps_its
                 await self.write("k", LARGE[::-1], at=2)
             return await super().request(method, url, *what, **how)
 
-    async def story(world: Overwriting) -> None:
+    async def scenario(world: Overwriting) -> None:
         await world.begin()
         await world.write("k", LARGE)
         await world.midnight()
@@ -330,11 +329,11 @@ def test_an_object_that_is_overwritten_while_its_restored_copy_expires_keeps_its
         assert not world.armed
         assert await world.get("k") == LARGE[::-1]
 
-    simulate_with(Overwriting, story)
+    simulate_with(Overwriting, scenario)
 
 
-def test_a_failed_transition_stays_in_the_status_and_is_tried_again_the_same_day() -> None:
-    async def story(world: Archiving) -> None:
+def test_failed_transition_is_reported_and_retried_the_same_day() -> None:
+    async def scenario(world: Archiving) -> None:
         await world.begin()
         await world.write("k", LARGE)
         await world.midnight()
@@ -348,7 +347,7 @@ def test_a_failed_transition_stays_in_the_status_and_is_tried_again_the_same_day
         await world.work(4)
         assert (status.problem, status.cold_objects, status.cold_bytes) == ("", 1, len(LARGE))
 
-    run(story)
+    run(scenario)
 
 
 def test_a_version_does_not_expire_before_it_is_replicated() -> None:
@@ -358,7 +357,7 @@ def test_a_version_does_not_expire_before_it_is_replicated() -> None:
         "<NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration></Rule></LifecycleConfiguration>"
     )
 
-    async def story(world: Archiving) -> None:
+    async def scenario(world: Archiving) -> None:
         async def versions(bucket: str) -> list[bool]:
             page = await world.on(1, lambda o, d: o.list_versions(bucket, deadline=d))
             return [one.is_marker for one in page.versions]
@@ -380,11 +379,11 @@ def test_a_version_does_not_expire_before_it_is_replicated() -> None:
         assert await versions("copy") == [False, False]
         assert await versions("bucket") == [True, False]
 
-    run(story)
+    run(scenario)
 
 
-def test_pools_that_come_take_cold_objects_along() -> None:
-    async def story(world: Archiving) -> None:
+def test_cold_objects_survive_rebalance() -> None:
+    async def scenario(world: Archiving) -> None:
         await world.begin()
         keys = [f"k{number}" for number in range(4)]
         for key in keys:
@@ -401,7 +400,7 @@ def test_pools_that_come_take_cold_objects_along() -> None:
             assert cold.storage_class(await world.record(key)) == "COLD"
             assert await world.get(key) == LARGE
 
-    simulate_with(Archiving, story, nodes=4, drives=2, pools=(2, 2))  # type: ignore[arg-type]
+    simulate_with(Archiving, scenario, nodes=4, drives=2, pools=(2, 2))  # type: ignore[arg-type]
 
 
 def test_rules_name_the_class_of_a_transition() -> None:

@@ -1,4 +1,4 @@
-"""The collector of tombstones: what goes, what stays, and power-off at any step of it."""
+"""Tests of the tombstone collector."""
 
 from __future__ import annotations
 
@@ -13,13 +13,12 @@ from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog import rows
-from tests.fakes.cluster_world import ClusterWorld, FakeNode, simulate
+from tests.fakes.cluster_world import ClusterWorld, FakeNode, content, simulate
 from tests.fakes.memory_drive import Disk
-from tests.unit.test_objects_everyday import content
 
 
 async def turn(world: ClusterWorld, *numbers: int) -> None:
-    """One turn of the collector at these nodes (all that are up), at the same moment; as a job, it may fail."""
+    """Runs the collector concurrently on these nodes (default: all online). A lost quorum is ignored."""
     nodes = [world.node(number) for number in numbers] or world.up()
 
     async def one(node: FakeNode) -> None:
@@ -33,22 +32,22 @@ async def turn(world: ClusterWorld, *numbers: int) -> None:
 
 
 async def collect(world: ClusterWorld, *numbers: int) -> None:
-    """Until what is old enough now has gone: one turn that sees it everywhere, one that lets it go."""
+    """Collects the old tombstones: one run finds them on every drive, and the next removes them."""
     await turn(world, *numbers)
     await asyncio.sleep(COLLECT_GRACE_S + 1)
     await turn(world, *numbers)
 
 
 async def collect_all(world: ClusterWorld) -> None:
-    """Strays included: what some drives let go already is anybody's after a while."""
+    """Collects all tombstones, including strays that only some drives still have."""
     await asyncio.sleep(COLLECT_STRAY_S)
-    for _ in range(8):  # each walk goes over another drive
+    for _ in range(8):  # each scan reads another drive
         await collect(world)
     assert sum(tombstones(world)) == 0, tombstones(world)
 
 
 def buried(disk: Disk) -> int:
-    """Registers that hold a tombstone."""
+    """Counts the registers that hold a tombstone."""
     return sum(
         any(
             records.decode(entry.record).kind == records.Kind.TOMBSTONE
@@ -59,21 +58,20 @@ def buried(disk: Disk) -> int:
 
 
 def tombstones(world: ClusterWorld) -> list[int]:
-    """Per drive."""
-    return [buried(disk) for disks in world.disks.values() for disk in disks]
+    """Returns the tombstone count of each drive."""
+    return [buried(disk) for disk in world.all_disks()]
 
 
 def hints(world: ClusterWorld) -> int:
     return sum(
         1
-        for disks in world.disks.values()
-        for disk in disks
+        for disk in world.all_disks()
         for _ in disk.engine.scan(rows.TOMBSTONE, rows.after(rows.TOMBSTONE))
     )
 
 
 async def repaired(world: ClusterWorld) -> None:
-    """Queues are empty, and the nodes have seen that."""
+    """Repairs until every node has seen empty queues."""
     await world.repair()
     for node in world.up():
         await world.spawn(node.life, node.engine.repairs.round())
@@ -98,8 +96,8 @@ async def absent(world: ClusterWorld, *keys: str) -> None:
 KEYS = tuple(f"k{number}" for number in range(12))
 
 
-def test_a_tombstone_goes_once_it_is_old_and_every_drive_has_it() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_old_tombstone_on_every_drive_is_collected() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for key in KEYS:
             await world.put(key, content(3_000))
@@ -120,24 +118,24 @@ def test_a_tombstone_goes_once_it_is_old_and_every_drive_has_it() -> None:
         assert await world.get("k1", at=2) == b"again"
         assert await world.keys(at=4) == ["k1"]
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_nothing_is_asked_of_the_others_where_there_is_nothing_to_collect() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_idle_collector_sends_no_rpc() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", b"1")
         await asyncio.sleep(COLLECT_AFTER_S)
         sent: list[tuple[str, str, str]] = []
         world.on_send = lambda *message: sent.append(message)
         await turn(world, 1)
-        assert sent == [(world.names[0], world.names[0], "verb")]
+        assert sent == [(world.names[0], world.names[0], "drive op")]
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_key_that_was_written_again_stays_and_its_hint_goes() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_rewritten_key_is_kept() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await deleted(world, "k")
         await turn(world)
@@ -153,11 +151,11 @@ def test_a_key_that_was_written_again_stays_and_its_hint_goes() -> None:
         assert await world.get("k", at=4) == b"again"
         assert not (await world.census()).short
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_drive_that_missed_the_delete_keeps_every_tombstone_until_it_is_repaired() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_tombstone_is_kept_until_stale_drive_is_repaired() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(MIB))
         await repaired(world)
@@ -167,7 +165,7 @@ def test_a_drive_that_missed_the_delete_keeps_every_tombstone_until_it_is_repair
         )
         await world.delete("k")
         await asyncio.sleep(COLLECT_AFTER_S + 5)
-        # The queue was lost, too: the collector itself finds out what is missing.
+        # Drop the repair queue too, so that the collector must find the missing shard itself.
         for node in world.up():
             for drive in node.drives:
                 drive.catalog.dequeue(b"bucket\0k", b"\xff" * 24)
@@ -179,13 +177,13 @@ def test_a_drive_that_missed_the_delete_keeps_every_tombstone_until_it_is_repair
         await repaired(world)
         await collect_all(world)
         await absent(world, "k")
-        assert not any(disk.files for disks in world.disks.values() for disk in disks)
+        assert not any(disk.files for disk in world.all_disks())
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_nothing_goes_while_a_node_is_away_and_it_brings_nothing_back() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_nothing_is_collected_while_a_node_is_offline() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for key in KEYS:
             await world.put(key, content(3_000))
@@ -204,11 +202,11 @@ def test_nothing_goes_while_a_node_is_away_and_it_brings_nothing_back() -> None:
         await collect_all(world)
         await absent(world, *KEYS)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_tombstone_below_the_floor_of_a_drive_with_an_older_version_is_written_anew() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_tombstone_below_floor_of_stale_drive_is_rewritten() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(3_000))
         await repaired(world)
@@ -218,7 +216,7 @@ def test_a_tombstone_below_the_floor_of_a_drive_with_an_older_version_is_written
             node.engine.pause.set_paused(True)
         await world.delete("k")
         late.refuse = lambda op: None
-        # Another key's long life ends: floors are above k's tombstone, which that drive has not got.
+        # Collecting another key raises the floors above k's tombstone, which that drive is missing.
         for number in range(6):
             await world.put("other", b"%d" % number)
         await deleted(world, "other")
@@ -232,11 +230,11 @@ def test_a_tombstone_below_the_floor_of_a_drive_with_an_older_version_is_written
         await collect_all(world)
         await absent(world, "k", "other")
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_waiting_repairs_come_first() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_pending_repairs_postpone_collection() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await deleted(world, "gone")
         world.disk(5).refuse = lambda op: (
@@ -253,26 +251,26 @@ def test_waiting_repairs_come_first() -> None:
         await collect(world)
         assert sum(tombstones(world)) == 0
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_all_nodes_at_once_do_no_harm(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_concurrent_collectors_are_safe(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await deleted(world, *KEYS)
-        # Everybody takes every tombstone for its own.
+        # Make every node responsible for every tombstone.
         monkeypatch.setattr("node.repair.tombstone_collector.rank_of", lambda *_: 0)
         await collect(world)
         await collect(world)
         assert sum(tombstones(world)) == 0
         await absent(world, *KEYS)
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("step", range(1, 60, 4))
 def test_power_off_at_any_step_of_the_collector(step: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("stays", content(3_000))
         await deleted(world, *KEYS[:6])
@@ -306,18 +304,18 @@ def test_power_off_at_any_step_of_the_collector(step: int) -> None:
             assert await world.get("stays", at=number) == content(3_000)
         assert not (await world.census()).short
 
-    simulate(story, seed=step)
+    simulate(scenario, seed=step)
 
 
-def test_what_the_standing_says_outlives_a_power_off_of_everything() -> None:
-    """Decided flags are not synced by themselves: the answer to the collector is."""
+def test_reported_tombstone_state_survives_cluster_power_off() -> None:
+    """Commit flags are synced lazily, so a drive must sync before it responds to the collector."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(3_000))
         await repaired(world)
         await world.delete("k")
-        await asyncio.sleep(0.05)  # the flags lie in the drives' memory alone
+        await asyncio.sleep(0.05)  # the flags are not synced yet
         node = world.node(1)
         view = node.engine.cluster.views[0]
         key = b"bucket\0k"
@@ -339,12 +337,10 @@ def test_what_the_standing_says_outlives_a_power_off_of_everything() -> None:
             await world.power_on(number)
         for slot, kind in enumerate(told):
             if kind == drive_ops.TombstoneState.ALONE:
-                after = drive_ops.TombstoneState(
-                    await _standing(world, slot, ask)  # of the new life
-                )
+                after = drive_ops.TombstoneState(await _standing(world, slot, ask))
                 assert after is drive_ops.TombstoneState.ALONE, slot
 
-    simulate(story)
+    simulate(scenario)
 
 
 async def _standing(world: ClusterWorld, slot: int, ask: drive_ops.Standing) -> int:
@@ -359,8 +355,8 @@ async def _standing(world: ClusterWorld, slot: int, ask: drive_ops.Standing) -> 
     return reply.kinds[0]
 
 
-def test_a_new_key_written_while_floors_rise_is_written_all_the_same() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_new_keys_can_be_written_while_floors_rise() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await deleted(world, *KEYS)
         await turn(world)
@@ -370,13 +366,13 @@ def test_a_new_key_written_while_floors_rise_is_written_all_the_same() -> None:
         assert sum(tombstones(world)) == 0
         assert len(await world.keys(at=2)) == 24
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_set_that_cannot_be_asked_keeps_no_tombstones_of_another() -> None:
-    """As with a replaced drive that waits for a key that nobody can settle."""
+def test_blocked_erasure_set_does_not_block_another() -> None:
+    """This happens while a replacement drive waits for an unresolvable key."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await deleted(world, *KEYS)
         first, second = (
@@ -390,4 +386,4 @@ def test_a_set_that_cannot_be_asked_keeps_no_tombstones_of_another() -> None:
         await collect(world)
         assert all(map(buried, first)) and not any(map(buried, second))
 
-    simulate(story, nodes=6)
+    simulate(scenario, nodes=6)

@@ -1,4 +1,4 @@
-"""Jobs run again and again, whatever they raise, and not where there is nothing to do."""
+"""Tests of the background job runner."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from node.runtime.system import SystemClock, SystemRng
 
 
 class Clock(SystemClock):
-    """Pauses are turns of the loop."""
+    """A clock whose sleeps last one event loop iteration."""
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(0)
 
 
-async def test_what_is_not_due_is_not_run_and_a_question_that_fails_ends_no_job() -> None:
-    story: list[str] = []
+async def test_job_runs_only_when_due_and_survives_failing_due_check() -> None:
+    scenario: list[str] = []
     answers = [False, ValueError("asked too early"), True, False, True]
     told = asyncio.Event()
 
@@ -32,16 +32,16 @@ async def test_what_is_not_due_is_not_run_and_a_question_that_fails_ends_no_job(
             told.set()
             return False
         answer = answers.pop(0)
-        story.append(str(answer))
+        scenario.append(str(answer))
         if isinstance(answer, Exception):
             raise answer
         return bool(answer)
 
     async def work(_deadline: float) -> None:
-        story.append("run")
+        scenario.append("run")
 
     def note(event: str, **_: Any) -> None:
-        story.append(event)
+        scenario.append(event)
 
     clock, rng = Clock(), SystemRng()
     runner = Runner(Guard(clock, rng), clock, rng, SimpleNamespace(warning=note, exception=note))
@@ -49,11 +49,11 @@ async def test_what_is_not_due_is_not_run_and_a_question_that_fails_ends_no_job(
     await told.wait()
     await runner.stop()
     failed = "a job failed unexpectedly"
-    assert story == ["False", "asked too early", failed, "True", "run", "False", "True", "run"]
+    assert scenario == ["False", "asked too early", failed, "True", "run", "False", "True", "run"]
 
 
 @pytest.mark.parametrize("now", [0.0, 12.34, 99.999, 1e6 + 0.05])
-def test_pauses_of_different_lengths_end_on_common_ticks(now: float) -> None:
+def test_delays_end_on_common_ticks(now: float) -> None:
     for interval_s in (0.1, 0.47, 2.0, 3.3):
         taken_s = aligned_delay(now, interval_s)
         ticks = (now + taken_s) / BACKGROUND_TICK_S

@@ -1,4 +1,4 @@
-"""The scrub: whatever rots unseen is found, queued and repaired, and a restart goes on where it was."""
+"""Tests that the scrubber finds corruption, queues repairs and resumes after a restart."""
 
 from __future__ import annotations
 
@@ -10,19 +10,18 @@ import pytest
 from node.limits import DRIVE_STATE_CHECK_S, MIB, SCRUB_EVERY_S
 from node.protocol import drive_ops
 from node.storage_engine.catalog import rows
-from tests.fakes.cluster_world import ClusterWorld, simulate
-from tests.unit.test_objects_everyday import content
+from tests.fakes.cluster_world import ClusterWorld, content, simulate
 from tests.unit.test_objects_faults import rot_file, rot_inline
 
 
 async def taken_in(world: ClusterWorld) -> None:
-    """Every drive was seen once: it counts as verified from then on, and a pass is due after SCRUB_EVERY_S."""
+    """Lets the scrubber register every drive. The first pass is due SCRUB_EVERY_S later."""
     await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
     await scrub(world)
 
 
 async def due(world: ClusterWorld) -> None:
-    """Without the sleep of two weeks: passes ended so long ago."""
+    """Backdates the last pass so that the next is due."""
     for node in world.up():
         for drive in node.drives:
             scrubber = node.engine.scrubber
@@ -50,7 +49,7 @@ def states(world: ClusterWorld) -> list[drive_ops.ScrubState]:
 
 
 def test_nothing_is_read_before_a_pass_is_due() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(2 * MIB))
         await taken_in(world)
@@ -63,11 +62,11 @@ def test_nothing_is_read_before_a_pass_is_due() -> None:
         await scrub(world)
         assert not sent
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_rot_that_nobody_reads_is_found_counted_and_repaired() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_unread_corruption_is_found_counted_and_repaired() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("large", content(3 * MIB))
         for number in range(8):
@@ -101,11 +100,11 @@ def test_rot_that_nobody_reads_is_found_counted_and_repaired() -> None:
         for number in range(8):
             assert await world.get(f"small{number}", at=3) == content(4_000, number)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_pass_goes_on_where_it_was_after_a_power_off() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_pass_resumes_after_power_off() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for number in range(30):
             await world.put(f"k{number:02}", content(3 * MIB, number))
@@ -120,13 +119,13 @@ def test_a_pass_goes_on_where_it_was_after_a_power_off() -> None:
                 seen.append(op.after)
 
         world.disk(4).seen = note
-        # Of this drive's rate a turn is too short: it ends in the middle.
+        # At this speed, one run ends in the middle of the pass.
         world.disk(4).delay_s = 1.5
         await scrub(world, 2)
         drive = next(d for d in node.drives if d.disk is world.disk(4))
         before = drive.catalog.scrub
         assert before.started_s and seen == [b""]
-        # In the middle of a page: the same page again, and on from the file it was at.
+        # The next run repeats the page and continues with the current file.
         scans: list[tuple[bytes, int]] = []
         world.disk(4).seen = lambda op: (
             scans.append((op.data_id, op.block)) if isinstance(op, drive_ops.ShardScan) else None
@@ -134,7 +133,7 @@ def test_a_pass_goes_on_where_it_was_after_a_power_off() -> None:
         await scrub(world, 2)
         assert scans
         first = scans[0]
-        await asyncio.sleep(2)  # what is not synced at once is by now
+        await asyncio.sleep(2)  # until the lazy sync
         world.power_off(2)
         await world.notice()
         await world.power_on(2)
@@ -148,11 +147,11 @@ def test_a_pass_goes_on_where_it_was_after_a_power_off() -> None:
         assert drive.catalog.scrub.finished_s > before.started_s
         assert first[0] in {data_id for data_id, _ in scans}
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_drive_that_fails_does_not_keep_the_others_from_being_scrubbed() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_failing_drive_does_not_block_the_others() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(2 * MIB))
         await taken_in(world)
@@ -169,14 +168,14 @@ def test_a_drive_that_fails_does_not_keep_the_others_from_being_scrubbed() -> No
         await scrub(world, 1)
         assert not any(drive.catalog.scrub.started_s for drive in drives)
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("busy", [False, True])
-def test_it_yields_to_clients(busy: bool) -> None:
+def test_scrub_is_throttled_under_client_load(busy: bool) -> None:
     took: dict[bool, float] = {}
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for number in range(4):
             await world.put(f"k{number}", content(2 * MIB))
@@ -190,13 +189,13 @@ def test_it_yields_to_clients(busy: bool) -> None:
         await scrub(world, 1)
         took[busy] = world.clock.monotonic() - began
 
-    simulate(story)
-    # Five verbs of 0.2 s each at least; three times as long again where clients are served.
+    simulate(scenario)
+    # At least five operations of 0.2 s each; throttling adds three times as much.
     assert (took[busy] > 3.0) is busy, took
 
 
-def test_a_file_that_went_with_its_version_is_no_fault() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_file_of_overwritten_version_is_no_fault() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(2 * MIB))
         await world.repair()
@@ -206,7 +205,7 @@ def test_a_file_that_went_with_its_version_is_no_fault() -> None:
         disk = world.disk(2)
 
         def overwrite(op: drive_ops.DriveOp) -> None:
-            # Between the page that names the file and the look at it, the key is written anew.
+            # Overwrite the key between the page that names the file and the scan of the file.
             if isinstance(op, drive_ops.ShardScan):
                 disk.files.clear()
                 drive = next(d for n in world.up() for d in n.drives if d.disk is disk)
@@ -220,4 +219,4 @@ def test_a_file_that_went_with_its_version_is_no_fault() -> None:
         await scrub(world)
         assert not found
 
-    simulate(story)
+    simulate(scenario)

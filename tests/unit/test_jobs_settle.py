@@ -1,4 +1,4 @@
-"""The settlement job: undecided writes end without a reader, whoever began them; repair below floors and fences."""
+"""Tests of the job that resolves in-doubt writes, and of repair below floors and bucket fences."""
 
 from __future__ import annotations
 
@@ -13,13 +13,12 @@ from node.errors import BucketNotEmpty, OutcomeUnknown
 from node.limits import MIB, RESOLVE_AFTER_S
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
-from tests.unit.test_objects_everyday import content
+from tests.fakes.cluster_world import ClusterWorld, Dark, content, simulate
 from tests.unit.test_objects_tombstones import raise_floor_above_missed_write
 
 
 class Counts:
-    """What the job reports, for all nodes of a world."""
+    """The resolver metrics of all nodes."""
 
     def __init__(self, world: ClusterWorld) -> None:
         self.settled: Counter[str] = Counter()
@@ -38,7 +37,7 @@ class Counts:
 
 
 async def rounds(world: ClusterWorld) -> None:
-    """The settlement job alone, at every node."""
+    """Runs only the resolver, on every node."""
     for node in world.up():
         await world.spawn(node.life, node.engine.resolver.round())
 
@@ -48,13 +47,13 @@ def undecided(world: ClusterWorld) -> int:
 
 
 @pytest.mark.parametrize("reached", [3, 16])
-def test_an_undecided_write_is_settled_and_counted_once_it_is_old(reached: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_old_in_doubt_write_is_resolved_and_counted(reached: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", b"old")
         await asyncio.sleep(3)
         counts = Counts(world)
-        disks = [disk for disks in world.disks.values() for disk in disks]
+        disks = world.all_disks()
         for disk in disks[reached:]:
             disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
         world.lose = lambda sender, target, what: what == "COMMIT answer"
@@ -65,7 +64,7 @@ def test_an_undecided_write_is_settled_and_counted_once_it_is_old(reached: int) 
             disk.refuse = lambda op: None
         assert undecided(world) == reached
         for node in world.up():
-            node.engine.pause.set_paused(True)  # repair may be paused, settlement is not
+            node.engine.pause.set_paused(True)  # a pause must not stop the resolver
         await asyncio.sleep(RESOLVE_AFTER_S + 60)
         await rounds(world)
         assert counts.ages[0] >= RESOLVE_AFTER_S
@@ -79,11 +78,11 @@ def test_an_undecided_write_is_settled_and_counted_once_it_is_old(reached: int) 
         assert set(counts.settled) == {"forward" if reached == 16 else "back"}
         assert await world.get("k", at=3) == (content(MIB) if reached == 16 else b"old")
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_young_write_is_left_to_its_coordinator() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_recent_write_is_left_to_its_coordinator() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await asyncio.sleep(3)
         counts = Counts(world)
@@ -93,14 +92,14 @@ def test_a_young_write_is_left_to_its_coordinator() -> None:
         await rounds(world)
         assert not counts.settled
         world.lose = lambda sender, target, what: False
-        await task  # which asks again for the answers that were lost
+        await task  # the coordinator retries the lost responses
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("step", range(4, 80, 5))
-def test_a_coordinator_that_returns_settles_what_it_left(step: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_restarted_coordinator_resolves_its_writes(step: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", b"old")
         await asyncio.sleep(5)
@@ -125,29 +124,29 @@ def test_a_coordinator_that_returns_settles_what_it_left(step: int) -> None:
         node = world.node(2)
         await world.spawn(node.life, node.engine.resolver.round())
         await asyncio.sleep(2)
-        # Its own drives have nothing undecided left; what lies on others only is theirs to settle.
+        # Writes that are in doubt only on other nodes are left to those nodes.
         assert not any(drive.catalog.in_doubt for drive in node.drives)
         await rounds(world)
         await asyncio.sleep(2)
         assert undecided(world) == 0
         assert len({await world.get("k", at=number) for number in (1, 2, 3, 4)}) == 1
 
-    simulate(story, seed=step)
+    simulate(scenario, seed=step)
 
 
-def test_one_that_cannot_be_settled_stays_counted_and_ages() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_unresolvable_write_stays_counted_and_ages() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", b"old")
         await asyncio.sleep(3)
-        disks = [disk for disks in world.disks.values() for disk in disks]
+        disks = world.all_disks()
         for disk in disks[9:]:
             disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
         world.lose = lambda sender, target, what: what == "COMMIT answer"
         with pytest.raises(OutcomeUnknown):
             await world.put("k", content(2_000))
         world.lose = lambda sender, target, what: False
-        # Nine drives hold it; one node of those goes dark, and the others can take no commit.
+        # Nine drives hold the write. One of their nodes goes offline, and the other drives refuse commits.
         world.power_off(1)
         await world.notice()
         counts = Counts(world)
@@ -164,13 +163,13 @@ def test_one_that_cannot_be_settled_stays_counted_and_ages() -> None:
         assert undecided(world) == 0
         assert await world.get("k", at=4) == content(2_000)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_an_entry_from_the_future_is_settled_at_once() -> None:
-    """The wall clock was set back: nobody waits until it has caught up."""
+def test_future_dated_write_is_resolved_immediately() -> None:
+    """The wall clock was set back."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await asyncio.sleep(3)
         world.lose = lambda sender, target, what: what in ("COMMIT answer", "FINISH")
@@ -185,19 +184,19 @@ def test_an_entry_from_the_future_is_settled_at_once() -> None:
         assert undecided(world) == 0
         assert await world.get("k", at=3) == b"1"
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("size", [3_000, 2 * MIB])
-def test_a_key_below_the_floor_is_repaired_though_its_buckets_generation_was_fenced(
+def test_key_below_floor_is_repaired_despite_bucket_fence(
     size: int,
 ) -> None:
-    """A DeleteBucket closes the generation, finds the bucket in use and opens it again under a new one."""
+    """DeleteBucket fences the generation, finds a key, and reopens the bucket with a new generation."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await raise_floor_above_missed_write(world, content(size))
-        # The first look of DeleteBucket says "empty", the second finds the key.
+        # DeleteBucket's first check finds no key, and its second does.
         lister = world.node(3).engine.data_path.lister
         looked = 0
         any_key = lister.any_key
@@ -220,4 +219,4 @@ def test_a_key_below_the_floor_is_repaired_though_its_buckets_generation_was_fen
         for number in (1, 4):
             assert await world.get("k", at=number) == content(size)
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""What a page of a listing costs, in rows that drives look at and questions that they are asked: never in time."""
+"""Tests of the cost of a listing page, measured in rows read and drive operations."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ READ_QUORUM = 8
 
 
 class Cost:
-    """Counts from the moment it is made."""
+    """Counts rows read and scan operations from its creation on."""
 
     def __init__(self, world: ClusterWorld, monkeypatch: pytest.MonkeyPatch) -> None:
         self.rows = self.scans = 0
@@ -50,7 +50,7 @@ def fill(
     metadata: str = "",
     undecided_at: Iterable[Disk] = (),
 ) -> None:
-    """Objects as every drive has them once they are decided, without the writes."""
+    """Writes committed objects directly into every drive's catalog."""
     found = {}
     for number, key in enumerate(keys, start=1):
         epoch = ep.make(number, bytes(ep.ATTEMPT_BYTES))
@@ -77,8 +77,10 @@ async def page(world: ClusterWorld, *, delimiter: str = "", after: str = "") -> 
     )
 
 
-def test_a_listing_by_groups_skips_what_lies_in_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_delimiter_listing_skips_keys_under_common_prefixes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         fill(world, "bucket", [f"{group}/{n:05}" for group in "abc" for n in range(3000)] + ["d"])
         cost = Cost(world, monkeypatch)
@@ -86,13 +88,13 @@ def test_a_listing_by_groups_skips_what_lies_in_them(monkeypatch: pytest.MonkeyP
         assert found.common_prefixes == ("a/", "b/", "c/")
         assert [o.key for o in found.objects] == ["d"] and found.next_after is None
         assert cost.scans == READ_QUORUM
-        assert cost.rows <= READ_QUORUM * (len("abcd") + 1)  # one of each group, of 9,000
+        assert cost.rows <= READ_QUORUM * (len("abcd") + 1)  # one row per prefix, of 9,000
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_page_looks_at_its_own_keys_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_page_reads_only_its_own_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         fill(world, "bucket", [f"{n:05}" for n in range(2 * MAX_LIST_KEYS + 1)])
         after: str | None = ""
@@ -107,13 +109,13 @@ def test_a_page_looks_at_its_own_keys_once(monkeypatch: pytest.MonkeyPatch) -> N
             after = found.next_after
         assert sizes == [MAX_LIST_KEYS, MAX_LIST_KEYS, 1]
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_what_one_drive_has_forgotten_to_be_decided_the_others_tell() -> None:
-    """After a power-off these may be thousands: to look each of them up would take minutes."""
+def test_keys_in_doubt_on_one_node_need_no_lookup() -> None:
+    """A power-off can leave thousands of keys in doubt on a drive; a lookup for each would take minutes."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         keys = [f"{n:03}" for n in range(200)]
         fill(world, "bucket", keys, undecided_at=world.disks[world.names[0]])
@@ -126,13 +128,13 @@ def test_what_one_drive_has_forgotten_to_be_decided_the_others_tell() -> None:
         assert [one.key for one in (await page(world)).objects] == keys
         assert seen[drive_ops.Read] == 0 and seen[drive_ops.Scan] >= READ_QUORUM
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_drives_send_large_records_in_small_pages() -> None:
-    """A thousand records of multipart objects would not fit into any message between nodes."""
+    """A thousand multipart records would exceed the RPC message size."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         keys = [f"{n:02}" for n in range(20)]
         record_bytes = SCAN_PAGE_BYTES // 4
@@ -150,4 +152,4 @@ def test_drives_send_large_records_in_small_pages() -> None:
         assert [version.key for version in found.versions] == keys
         assert max(answers) <= SCAN_PAGE_BYTES // record_bytes + 1
 
-    simulate(story)
+    simulate(scenario)

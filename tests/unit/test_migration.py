@@ -1,4 +1,4 @@
-"""Buckets migrate: all versions in their order, once, whatever loses power; and what clients do here counts."""
+"""Tests that migration copies each version once and in order, survives power-offs and keeps client writes."""
 
 from __future__ import annotations
 
@@ -14,19 +14,18 @@ from node.errors import Unavailable
 from node.migration.job import Task, queue_task, unverified_reason
 from node.migration.source_versions import SourceVersion, with_sort_keys
 from node.runtime.http import HttpResponse
-from tests.fakes.cluster_world import simulate_with
+from tests.fakes.cluster_world import content, simulate_with
 from tests.fakes.moving_world import HERE, SOURCE, Moving, copied
-from tests.unit.test_objects_everyday import content
 
-PLAIN = {"content-type": "binary/octet-stream"}  # as the S3 face gives it
-
-
-def run(story: Callable[[Moving], Awaitable[None]]) -> None:
-    simulate_with(Moving, story)  # type: ignore[arg-type]
+PLAIN = {"content-type": "binary/octet-stream"}  # the S3 API's default
 
 
-def test_all_versions_come_in_their_order_with_their_ids() -> None:
-    async def story(world: Moving) -> None:
+def run(scenario: Callable[[Moving], Awaitable[None]]) -> None:
+    simulate_with(Moving, scenario)  # type: ignore[arg-type]
+
+
+def test_versions_keep_their_order_and_ids() -> None:
+    async def scenario(world: Moving) -> None:
         await world.source(versioning="Enabled")
         await world.begin(versioning="Enabled")
         for number in range(3):
@@ -41,11 +40,11 @@ def test_all_versions_come_in_their_order_with_their_ids() -> None:
         job = await world.task(Task.CONTENT)
         assert unverified_reason(job) == "", job.reports
 
-    run(story)
+    run(scenario)
 
 
-def test_a_bucket_without_versions_keeps_times_and_what_clients_did_here() -> None:
-    async def story(world: Moving) -> None:
+def test_unversioned_bucket_keeps_timestamps_and_client_changes() -> None:
+    async def scenario(world: Moving) -> None:
         await world.source()
         for key in ("deleted", "old", "same"):
             await world.write(key, key.encode(), to=SOURCE)
@@ -59,11 +58,11 @@ def test_a_bucket_without_versions_keeps_times_and_what_clients_did_here() -> No
         assert (await world.versions(HERE))[-1] == (await world.versions(SOURCE))[-1]
         assert unverified_reason(await world.task(Task.VERIFY)) == ""
 
-    run(story)
+    run(scenario)
 
 
-def test_nothing_is_lost_or_doubled_when_nodes_lose_power() -> None:
-    async def story(world: Moving) -> None:
+def test_power_off_neither_loses_nor_duplicates_versions() -> None:
+    async def scenario(world: Moving) -> None:
         await world.source(versioning="Enabled")
         for number in range(12):
             await world.write(f"k{number % 4}", content(50 + number), to=SOURCE)
@@ -79,11 +78,11 @@ def test_nothing_is_lost_or_doubled_when_nodes_lose_power() -> None:
         assert job.reports[Task.COPY].tally.versions == 13
         assert unverified_reason(await world.task(Task.VERIFY)) == ""
 
-    run(story)
+    run(scenario)
 
 
-def test_a_source_that_is_down_or_slows_us_down_is_waited_for() -> None:
-    async def story(world: Moving) -> None:
+def test_throttling_source_is_retried() -> None:
+    async def scenario(world: Moving) -> None:
         await world.source()
         await world.write("a", to=SOURCE)
         await world.begin()
@@ -95,10 +94,10 @@ def test_a_source_that_is_down_or_slows_us_down_is_waited_for() -> None:
         job = await world.work(copied)
         assert not job.waits and await world.get("a", bucket=HERE) == b"1"
 
-    run(story)
+    run(scenario)
 
 
-def test_a_source_that_takes_too_long_is_asked_again_and_said_so() -> None:
+def test_source_timeout_is_reported_and_retried() -> None:
     class Slow(Moving):
         lag_s = 0.0
 
@@ -106,7 +105,7 @@ def test_a_source_that_takes_too_long_is_asked_again_and_said_so() -> None:
             await asyncio.sleep(self.lag_s)
             return await super().request(*what, **how)
 
-    async def story(world: Slow) -> None:
+    async def scenario(world: Slow) -> None:
         await world.source()
         await world.write("a", to=SOURCE)
         await world.begin()
@@ -117,11 +116,11 @@ def test_a_source_that_takes_too_long_is_asked_again_and_said_so() -> None:
         job = await world.work(copied)
         assert not job.waits and await world.get("a", bucket=HERE) == b"1"
 
-    simulate_with(Slow, story)
+    simulate_with(Slow, scenario)
 
 
-def test_an_object_that_changes_while_it_is_read_comes_in_the_next_round() -> None:
-    async def story(world: Moving) -> None:
+def test_object_changed_during_copy_is_copied_next_round() -> None:
+    async def scenario(world: Moving) -> None:
         await world.source()
         for key in ("a", "b"):
             await world.write(key, to=SOURCE)
@@ -136,11 +135,11 @@ def test_an_object_that_changes_while_it_is_read_comes_in_the_next_round() -> No
         job = await world.task(Task.COPY)
         assert job.whole and await world.keys(bucket=HERE) == ["a", "b"]
 
-    run(story)
+    run(scenario)
 
 
-def test_a_last_round_follows_what_was_deleted_and_overwritten_there() -> None:
-    async def story(world: Moving) -> None:
+def test_final_round_applies_source_deletes_and_overwrites() -> None:
+    async def scenario(world: Moving) -> None:
         await world.source()
         for key in ("deleted", "changed", "mine"):
             await world.write(key, to=SOURCE)
@@ -159,11 +158,11 @@ def test_a_last_round_follows_what_was_deleted_and_overwritten_there() -> None:
         assert await world.get("mine", bucket=HERE) == b"here"
         assert unverified_reason(await world.task(Task.VERIFY)) == ""
 
-    run(story)
+    run(scenario)
 
 
-def test_a_bucket_whose_versioning_is_suspended_keeps_its_null_version() -> None:
-    async def story(world: Moving) -> None:
+def test_suspended_bucket_keeps_its_null_version() -> None:
+    async def scenario(world: Moving) -> None:
         await world.source(versioning="Enabled")
         for number in range(2):
             await world.write("a", content(10 + number), to=SOURCE)
@@ -181,14 +180,14 @@ def test_a_bucket_whose_versioning_is_suspended_keeps_its_null_version() -> None
         await world.task(Task.COPY)
         assert await world.get("a", bucket=HERE) == b"newer"
 
-    run(story)
+    run(scenario)
 
 
 @pytest.mark.parametrize("settings", [{}, {"versioning": "Enabled"}])
-def test_after_the_way_back_the_source_counts_again(settings: dict[str, str]) -> None:
-    """Clients go to the cluster, back to the source, and come again."""
+def test_source_changes_apply_again_after_rollback(settings: dict[str, str]) -> None:
+    """Clients switch to the cluster, back to the source, and to the cluster again."""
 
-    async def story(world: Moving) -> None:
+    async def scenario(world: Moving) -> None:
         await world.source(**settings)
         for key in ("mine", "old", "removed"):
             await world.write(key, key.encode(), to=SOURCE)
@@ -211,11 +210,11 @@ def test_after_the_way_back_the_source_counts_again(settings: dict[str, str]) ->
         job = await world.task(Task.CONTENT)
         assert unverified_reason(job) == "", job.reports[Task.CONTENT].named
 
-    run(story)
+    run(scenario)
 
 
-def test_a_way_back_that_is_cut_short_is_gone_again_to_the_end() -> None:
-    async def story(world: Moving) -> None:
+def test_interrupted_rollback_resumes() -> None:
+    async def scenario(world: Moving) -> None:
         await world.source()
         await world.write("old", to=SOURCE)
         await world.begin()
@@ -236,13 +235,13 @@ def test_a_way_back_that_is_cut_short_is_gone_again_to_the_end() -> None:
         await world.task(Task.COPY)
         assert await world.get("k1", bucket=HERE) == b"there again"
 
-    run(story)
+    run(scenario)
 
 
-def test_what_clients_write_while_a_migration_ends_stays() -> None:
-    """In a bucket without versions, a key that they had deleted has a marker until then."""
+def test_client_write_survives_finishing_the_migration() -> None:
+    """In an unversioned bucket, a deleted key has a marker until the migration finishes."""
 
-    async def story(world: Moving) -> None:
+    async def scenario(world: Moving) -> None:
         await world.source()
         for key in ("a", "b"):
             await world.write(key, to=SOURCE)
@@ -264,13 +263,13 @@ def test_what_clients_write_while_a_migration_ends_stays() -> None:
         assert await world.keys(bucket=HERE) == ["a"]
         assert await world.get("a", bucket=HERE) == b"new"
 
-    run(story)
+    run(scenario)
 
 
-def test_a_source_that_lists_nothing_any_more_takes_nothing_along() -> None:
-    """A drive that is not mounted there looks like that."""
+def test_empty_source_listing_deletes_nothing() -> None:
+    """A source with an unmounted drive looks like this."""
 
-    async def story(world: Moving) -> None:
+    async def scenario(world: Moving) -> None:
         await world.source()
         await world.write("a", to=SOURCE)
         await world.begin()
@@ -282,11 +281,11 @@ def test_a_source_that_lists_nothing_any_more_takes_nothing_along() -> None:
         assert "lists no objects any more" in job.waits
         assert await world.keys(bucket=HERE) == ["a"]
 
-    run(story)
+    run(scenario)
 
 
-def test_a_start_that_was_cut_short_leaves_nothing_and_hides_nothing() -> None:
-    async def story(world: Moving) -> None:
+def test_interrupted_start_leaks_and_hides_nothing() -> None:
+    async def scenario(world: Moving) -> None:
         await world.source()
         await world.write("a", to=SOURCE)
         await world.begin()
@@ -295,14 +294,14 @@ def test_a_start_that_was_cut_short_leaves_nothing_and_hides_nothing() -> None:
         assert job is not None
         await book.forget(
             HERE, deadline=1e9
-        )  # the bucket alone: nobody may say that "a" is not there
+        )  # a bucket without its job must not report "a" as missing
         with pytest.raises(Unavailable, match="cut short"):
             await world.read("a")
         with pytest.raises(Unavailable, match="cut short"):
             await world.client(lambda store, d: store.list_objects(HERE, deadline=d))
         await book.begin(job, deadline=1e9)
         assert await world.read("a") == b"1"
-        # The job alone: nobody made the bucket, so it is forgotten.
+        # A job without its bucket is dropped.
         await book.begin(msgspec.structs.replace(job, bucket="never-made"), deadline=1e9)
         end = world.clock.monotonic() + limits.MIGRATION_BEGIN_S + 60
         while "never-made" in await book.buckets(deadline=1e9):
@@ -313,11 +312,11 @@ def test_a_start_that_was_cut_short_leaves_nothing_and_hides_nothing() -> None:
                 )
             await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
 
-    run(story)
+    run(scenario)
 
 
-def test_a_source_that_breaks_off_costs_no_count_and_no_second_copy() -> None:
-    async def story(world: Moving) -> None:
+def test_source_outage_keeps_counters_exact() -> None:
+    async def scenario(world: Moving) -> None:
         await world.source()
         for number in range(5):
             await world.write(f"k{number}", to=SOURCE)
@@ -325,7 +324,7 @@ def test_a_source_that_breaks_off_costs_no_count_and_no_second_copy() -> None:
         read: list[str] = []
 
         def fault(method: str, url: str) -> HttpResponse | None:
-            """Down from the third object on, until somebody has waited."""
+            """Fails from the third object on, until the job has reported that it is blocked."""
             if method == "GET" and "/k" in url:
                 read.append(url)
                 return HttpResponse(503, {}, b"") if len(read) > 2 and not waited else None
@@ -339,10 +338,10 @@ def test_a_source_that_breaks_off_costs_no_count_and_no_second_copy() -> None:
         tally = job.reports[Task.COPY].tally
         assert (tally.versions, tally.copied, tally.failed) == (5, 5, 0)
 
-    run(story)
+    run(scenario)
 
 
-def test_versions_of_one_moment_keep_their_order_whoever_places_them() -> None:
+def test_versions_with_equal_timestamps_get_a_stable_order() -> None:
     ids = [f"{number:08x}-0000-4000-8000-000000000000" for number in range(4)]
     listed = [
         SourceVersion(

@@ -1,4 +1,4 @@
-"""What `verify` reports after crashes and passing failures, and when a bucket counts as proven."""
+"""Tests of what migration verification reports after crashes and transient failures."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.fakes.moving_world import HERE, SOURCE, Moving, copied
 def test_a_delete_with_an_unknown_outcome_leaves_no_difference(conditional):
     """The node loses power at each step of the delete in turn. The key must be either copied or hidden."""
 
-    async def story(world):
+    async def scenario(world):
         keys = [f"k{number:02}" for number in range(90)]
         await world.source()
         for key in keys:
@@ -39,13 +39,13 @@ def test_a_delete_with_an_unknown_outcome_leaves_no_difference(conditional):
         job = await world.task(Task.VERIFY)
         assert job.reports[Task.VERIFY].named == ()
 
-    simulate_with(Moving, story)
+    simulate_with(Moving, scenario)
 
 
 def test_a_version_that_failed_once_is_copied_before_it_is_compared():
-    """A source that is shutting down may answer for an object as if it had changed."""
+    """A source that is shutting down may respond as if an object had changed."""
 
-    async def story(world):
+    async def scenario(world):
         await world.source()
         await world.write("a", to=SOURCE)
         await world.begin()
@@ -57,7 +57,7 @@ def test_a_version_that_failed_once_is_copied_before_it_is_compared():
         world.fault = lambda method, url: None
         assert unverified_reason(await world.task(Task.VERIFY)) == ""
 
-    simulate_with(Moving, story)
+    simulate_with(Moving, scenario)
 
 
 NO_FINDINGS = CrossCheckResult(Totals())
@@ -92,23 +92,23 @@ CLEAN = (Task.VERIFY, Counters())
         [(Task.CONTENT, Counters(different=1)), CLEAN],
     ],
 )
-def test_an_outdated_or_weaker_comparison_proves_nothing(rounds):
+def test_outdated_or_weaker_comparison_does_not_verify(rounds):
     assert unverified_reason(after(*rounds))
     assert not unverified_reason(after(*rounds, (Task.CONTENT, Counters())), complete=True)
 
 
-def test_a_comparison_without_the_cross_check_counts_only_beside_older_nodes():
+def test_comparison_without_cross_check_counts_only_with_older_nodes():
     job = after(CLEAN, checked=None)
     assert not unverified_reason(job) and "earlier version" in unverified_reason(job, complete=True)
 
 
-def test_a_report_counts_the_differences_that_it_does_not_name():
+def test_report_counts_unlisted_differences():
     named = [f"k{number}: is not here" for number in range(MAX_MIGRATION_REPORT_LINES + 7)]
     report = after((Task.VERIFY, Counters(different=len(named))), named=named).reports[Task.VERIFY]
     assert (len(report.named), report.unnamed) == (MAX_MIGRATION_REPORT_LINES, 7)
 
 
-def test_both_routes_together_name_a_key_once():
+def test_key_found_by_both_checks_is_reported_once():
     checked = CrossCheckResult(Totals(), {"a": "unseen", "b": "unseen"})
     job = after((Task.VERIFY, Counters(different=1)), named=["a: is not here"], checked=checked)
     report = job.reports[Task.VERIFY]

@@ -1,4 +1,4 @@
-"""Questions to many drives at once: an answer that lacks a part must not be taken for another question's."""
+"""Tests that `call_slots` does not match an incomplete response with the wrong operations."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from node.quorum.sets import SetMember
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 
-def test_a_slot_that_answers_too_little_counts_as_silent() -> None:
+def test_slot_with_incomplete_response_is_left_out() -> None:
     done = drive_ops.encode(drive_ops.Done())
 
     def verbs_at(member: SetMember, items: Any, *, deadline: float) -> asyncio.Future[Any]:
@@ -20,7 +20,7 @@ def test_a_slot_that_answers_too_little_counts_as_silent() -> None:
         answer.set_result((done,) * (len(items) - 1))  # the last one is missing
         return answer
 
-    async def story() -> None:
+    async def scenario() -> None:
         members = [SetMember("n1", (0, 1), (b"a", b"b"))]
         cluster: Any = SimpleNamespace(
             clock=LoopClock(), reachable=lambda view: members, verbs_at=verbs_at
@@ -32,4 +32,4 @@ def test_a_slot_that_answers_too_little_counts_as_silent() -> None:
         )
         assert told == {0: [drive_ops.Done()] * 2}
 
-    run_virtual(story())
+    run_virtual(scenario())

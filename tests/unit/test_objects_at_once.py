@@ -1,4 +1,4 @@
-"""Writes in one round: the base is guessed, the lock travels along, and a wrong guess costs a round at most."""
+"""Tests of one-round writes, which guess their base epoch and carry the lock request."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.unit.test_objects_tombstones import collect
 
 
 class Traffic:
-    """Requests between nodes by method, and verbs at the drives by name."""
+    """Counts RPCs by method and drive operations by name."""
 
     def __init__(self, world: ClusterWorld) -> None:
         self.sent: collections.Counter[str] = collections.Counter()
@@ -28,7 +28,7 @@ class Traffic:
             self.sent[what] += 1
 
         world.on_send = on_send
-        for disk in (disk for disks in world.disks.values() for disk in disks):
+        for disk in world.all_disks():
             disk.refuse = self._count
 
     def _count(self, op: drive_ops.DriveOp) -> None:
@@ -43,10 +43,10 @@ async def everywhere(world: ClusterWorld, key: str = "k") -> set[bytes]:
     return {await world.get(key, at=node) for node in (1, 2, 3, 4)}
 
 
-def test_a_new_key_and_the_next_writes_of_its_node_take_one_round() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_new_key_and_repeated_writes_take_one_round() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
-        await world.put("other", b"v")  # the bucket's document has been read
+        await world.put("other", b"v")  # caches the bucket
         traffic = Traffic(world)
         for value in (b"one", b"two", b"three"):
             traffic.clear()
@@ -62,18 +62,18 @@ def test_a_new_key_and_the_next_writes_of_its_node_take_one_round() -> None:
             await world.get("k", at=3)
         assert all(node.engine.locks.table.size == 0 for node in world.nodes.values())
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_what_another_node_wrote_is_overwritten_in_one_round() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_overwrite_from_another_node_takes_one_round() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         traffic = Traffic(world)
         for turn in range(8):
             at, value = 1 + turn % 4, f"{turn}".encode()
             traffic.clear()
             await world.put("k", value, at=at)
-            if turn >= 4:  # each node has read the bucket's document
+            if turn >= 4:  # every node has cached the bucket
                 assert traffic.asked["Commit"] == 16 and not traffic.asked["Read"]
                 assert traffic.sent["COMMIT"] == 3 and not traffic.sent["PREPARE"]
             assert await everywhere(world) == {value}
@@ -84,14 +84,14 @@ def test_what_another_node_wrote_is_overwritten_in_one_round() -> None:
         with pytest.raises(NoSuchKey):
             await world.get("k", at=2)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_what_another_node_wrote_is_never_lost_to_a_guess() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_wrong_guess_loses_no_write() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         traffic = Traffic(world)
-        for node in world.nodes.values():  # nobody hears of the others' writes
+        for node in world.nodes.values():  # no node learns of the others' writes
             node.engine.data_path.writer.epochs.observe_commit = lambda *_, **_named: None
         for turn in range(40):
             at, value = 1 + turn % 4, f"{turn}".encode()
@@ -102,20 +102,20 @@ def test_what_another_node_wrote_is_never_lost_to_a_guess() -> None:
             )
             assert await everywhere(world) == {value}
             await asyncio.sleep(0.5)
-        # By now every node has been wrong so often that it asks first.
+        # Every node has now guessed wrong so often that it reads first.
         assert traffic.asked["Commit"] == 16 and traffic.sent["PREPARE"] == 3
-        for _ in range(20):  # alone again: what it remembers is right again
+        for _ in range(20):  # with a single writer, the guesses are right again
             await world.put("k", b"mine", at=2)
             await asyncio.sleep(0.5)
         traffic.clear()
         await world.put("k", b"mine", at=2)
         assert not traffic.sent["PREPARE"]
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_floors_raised_by_other_keys_do_not_spoil_the_guess_for_long() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_guess_adapts_to_raised_floors() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for turn in range(3):
             await world.put(f"old{turn}", b"v")
@@ -133,11 +133,11 @@ def test_floors_raised_by_other_keys_do_not_spoil_the_guess_for_long() -> None:
         await world.put("newest", b"v")
         assert not traffic.sent["PREPARE"] and traffic.asked["Commit"] == 16
 
-    simulate(story)
+    simulate(scenario)
 
 
 def hold(world: ClusterWorld, numbers: tuple[int, ...]) -> Owner:
-    """Somebody takes the lock of bucket/k at these nodes' lock servers."""
+    """Takes the lock of bucket/k on these nodes' lock servers for another owner."""
     owner = Owner(world.names[3], world.node(4).life.incarnation, 99)
     now = asyncio.get_running_loop().time()
     for number in numbers:
@@ -153,8 +153,8 @@ def let_go(world: ClusterWorld, owner: Owner) -> None:
 
 
 @pytest.mark.parametrize("held", [(1, 2, 3, 4), (2, 3, 4), (3, 4), (4,)])
-def test_a_holder_is_waited_for_and_its_drives_are_left_alone(held: tuple[int, ...]) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_write_waits_for_lock_holder_and_skips_its_drives(held: tuple[int, ...]) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("other", b"v")
         traffic = Traffic(world)
@@ -171,15 +171,15 @@ def test_a_holder_is_waited_for_and_its_drives_are_left_alone(held: tuple[int, .
         assert await everywhere(world) == {b"mine"}
         assert all(node.engine.locks.table.size == 0 for node in world.nodes.values())
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_lock_that_is_never_had_leaves_the_outcome_open_but_the_same_for_all() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_lock_timeout_gives_unknown_but_consistent_outcome() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", b"old")
         await asyncio.sleep(1)
-        hold(world, (3, 4))  # refreshed by nobody: gone after a lease
+        hold(world, (3, 4))  # never refreshed, so it expires
         with pytest.raises(OutcomeUnknown):
             await world.put("k", b"new")
         seen = await everywhere(world)
@@ -189,11 +189,11 @@ def test_a_lock_that_is_never_had_leaves_the_outcome_open_but_the_same_for_all()
         await asyncio.sleep(1)
         assert await everywhere(world) == {b"last"}
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_two_writers_that_split_the_lock_servers_both_end_well() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_writers_that_split_the_lock_servers_both_succeed() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("other", b"v", at=1)
         await world.put("other2", b"v", at=4)
@@ -204,29 +204,30 @@ def test_two_writers_that_split_the_lock_servers_both_end_well() -> None:
             seen = {await world.get(key, at=node) for node in (1, 2, 3, 4)}
             assert len(seen) == 1
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("dark", [1, 4])
-def test_two_that_write_a_new_key_at_once_both_succeed_while_a_node_is_dark(dark: int) -> None:
-    """Of twelve drives one would get eight, the other four: neither the nine that win nor the eight that end it."""
+def test_concurrent_creates_succeed_with_a_node_offline(dark: int) -> None:
+    """Twelve drives could split 8 to 4, but a write needs 9 to commit and 8 refusals to fail."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         one, other = [number for number in (1, 2, 3, 4) if number != dark][:2]
-        await world.keys(at=other)  # it knows the bucket, and is as quick
+        await world.keys(at=other)  # caches the bucket, so that both are equally fast
         world.power_off(dark)
-        await asyncio.sleep(QUIET_AFTER_S + 0.1)  # before the death is known, and after
+        # The loop starts before the node is declared offline.
+        await asyncio.sleep(QUIET_AFTER_S + 0.1)
         for turn in range(6):
             key = f"k{turn}"
             await asyncio.gather(world.put(key, b"one", at=one), world.put(key, b"other", at=other))
             assert await world.get(key, at=one) == await world.get(key, at=other)
             await asyncio.sleep(0.5)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_the_memory_is_bounded_and_begins_with_trust() -> None:
+def test_epoch_cache_is_bounded_and_starts_optimistic() -> None:
     epochs = EpochCache()
     for number in range(EPOCH_CACHE_KEYS + 10):
         epochs.wrote(0, b"b\0%d" % number, ep.make(1, bytes(16)), is_object=True)
@@ -243,9 +244,9 @@ def test_the_memory_is_bounded_and_begins_with_trust() -> None:
 
 
 def test_an_attempt_keeps_the_view_that_it_began_with() -> None:
-    """Votes of drives from before and after a replacement never add up to a quorum."""
+    """Votes from before and after a drive replacement must not add up to a quorum."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("other", b"v")
         views: set[int] = set()
@@ -255,14 +256,14 @@ def test_an_attempt_keeps_the_view_that_it_began_with() -> None:
                 views.add(op.view)
 
         owner = hold(world, (3, 4))
-        for disk in (disk for disks in world.disks.values() for disk in disks):
+        for disk in world.all_disks():
             disk.refuse = note
         writing = asyncio.ensure_future(world.put("k", b"mine"))
         await asyncio.sleep(0.02)
         assert views == {0}
-        world.node(1).engine.cluster.views[0].number = 1  # as a replacement would make it
+        world.node(1).engine.cluster.views[0].number = 1  # as a drive replacement does
         let_go(world, owner)
         await writing
         assert views == {0}
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""Many deletes in one request: few messages, and for each key the outcome that it would have had alone."""
+"""Tests of DeleteObjects: it needs few messages, and each key has the outcome of a single delete."""
 
 from __future__ import annotations
 
@@ -19,8 +19,7 @@ from node.model.objects import Conditions, DeleteResult, Deletion
 from node.model.protection import ObjectLocked
 from node.protocol.drive_ops import CommitCopy, DriveFault
 from node.protocol.record import Kind, Record
-from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
-from tests.unit.test_objects_everyday import content
+from tests.fakes.cluster_world import ClusterWorld, Dark, content, simulate
 from tests.unit.test_objects_lock import hold, locked_bucket
 from tests.unit.test_objects_versions import get, put, versioned, versions
 
@@ -45,7 +44,7 @@ def by_name(keys: Sequence[str]) -> list[Deletion]:
 
 
 def kinds(outcomes: Sequence[DeleteResult]) -> Counter[object]:
-    """How often there was which record, nothing, or which error."""
+    """Counts the outcomes by record kind, error type or None."""
     return Counter(o.kind if isinstance(o, Record) else o and type(o) for o in outcomes)
 
 
@@ -55,7 +54,7 @@ async def everywhere_gone(world: ClusterWorld) -> None:
 
 
 def verbs_heard(world: ClusterWorld) -> set[str | None]:
-    """The kinds of verbs that nodes are given for their drives from now on."""
+    """Returns a set that collects the names of the drive operations that nodes receive from now on."""
     said: set[str | None] = set()
     for node in world.up():
         member = node.engine.cluster.member
@@ -68,8 +67,8 @@ def verbs_heard(world: ClusterWorld) -> set[str | None]:
     return said
 
 
-def test_keys_go_together_in_a_few_messages_that_every_release_knows() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_batch_uses_few_messages_that_every_release_supports() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         keys = names(GROUP_DELETE_KEYS + 50)
         await fill(world, keys)
@@ -79,18 +78,18 @@ def test_keys_go_together_in_a_few_messages_that_every_release_knows() -> None:
         assert kinds(outcomes) == {Kind.TOMBSTONE: len(keys), None: 1}
         assert outcomes[-1] is None, "in the order of the request"
         assert said == {"Read", "Commit", "Decided"}
-        # Two groups of three peers each: lock, read, commit, decided, unlock, and their answers.
-        assert sum(n for what, n in sent.items() if what != "verb") < 100
+        # Two batches to three peers: lock, read, commit, notification and unlock, with responses.
+        assert sum(n for what, n in sent.items() if what != "drive op") < 100
         await everywhere_gone(world)
         await world.repair()
         assert (await world.census()).sets[0].objects == 1, "the bucket's document"
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("size", [100, MIB + 1])
-def test_versions_stay_behind_their_markers_and_go_by_their_ids(size: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_markers_hide_versions_and_ids_delete_them(size: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await versioned(world)
         keys = names(12)
@@ -109,7 +108,7 @@ def test_versions_stay_behind_their_markers_and_go_by_their_ids(size: int) -> No
                 got = b"".join([bytes(chunk) async for chunk in reading.chunks()])
                 await reading.close()
                 assert got == content(size, number)
-        # The markers alone: what they hid is current again.
+        # Deleting the markers makes the hidden versions current again.
         markers = [Deletion(key=v.key, version=v.version_id) for v in there if v.is_marker]
         assert kinds(await delete_all(world, markers, at=3)) == {Kind.MARKER: 13}
         assert await world.keys(at=1) == keys
@@ -119,21 +118,21 @@ def test_versions_stay_behind_their_markers_and_go_by_their_ids(size: int) -> No
         assert await versions(world) == []
         await world.on(1, lambda o, d: o.delete_bucket("bucket", deadline=d))
         await world.repair()
-        assert not any(disk.files for disks in world.disks.values() for disk in disks)
+        assert not any(disk.files for disk in world.all_disks())
 
-    simulate(story)
+    simulate(scenario)
 
 
 def calls(world: ClusterWorld) -> Counter[str]:
-    """Counts what nodes say to each other from now on."""
+    """Counts messages by type from now on."""
     sent: Counter[str] = Counter()
     world.on_send = lambda sender, target, what: sent.update((what,))
     return sent
 
 
 @pytest.mark.parametrize("size", [100, MIB + 1])
-def test_older_versions_take_the_places_of_current_ones_together(size: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_older_versions_are_promoted_in_a_batch(size: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await versioned(world)
         keys = names(25)
@@ -147,7 +146,7 @@ def test_older_versions_take_the_places_of_current_ones_together(size: int) -> N
         sent = calls(world)
         wanted = [Deletion(key=key, version=version) for key, version in newest.items()]
         assert kinds(await delete_all(world, wanted)) == {Kind.OBJECT: 24, Kind.MARKER: 1}
-        assert sum(n for what, n in sent.items() if what != "verb") < 150, sent
+        assert sum(n for what, n in sent.items() if what != "drive op") < 150, sent
         assert await get(world, keys[0]) == b"second"
         for number, key in enumerate(keys[1:], start=1):
             assert await get(world, key) == await get(world, key, first[key])
@@ -156,11 +155,11 @@ def test_older_versions_take_the_places_of_current_ones_together(size: int) -> N
         await world.repair()
         assert not (await world.census()).short
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_null_versions_give_way_to_markers_where_versioning_is_suspended() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_markers_replace_null_versions_when_suspended() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await put(world, "null below", b"null")
         await versioned(world)
@@ -183,14 +182,14 @@ def test_null_versions_give_way_to_markers_where_versioning_is_suspended() -> No
                 ("null below", kept[2], False),
             ]
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("with_versions", [False, True])
-def test_clients_that_delete_the_same_at_once_are_all_told_that_it_is_gone(
+def test_concurrent_identical_deletes_all_succeed(
     with_versions: bool,
 ) -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         if with_versions:
             await versioned(world)
@@ -206,11 +205,11 @@ def test_clients_that_delete_the_same_at_once_are_all_told_that_it_is_gone(
             assert not [one for one in outcomes if isinstance(one, HoldfastError)]
         assert await versions(world) == []
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_conditions_are_judged_for_each_key() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_conditions_are_evaluated_per_key() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         etags = {key: await world.put(key, key.encode()) for key in ("a", "b", "c")}
         outcomes = await delete_all(
@@ -226,13 +225,13 @@ def test_conditions_are_judged_for_each_key() -> None:
         assert isinstance(outcomes[1], PreconditionFailed)
         assert await world.keys() == ["b"]
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_ids_of_versions_in_a_bucket_that_has_none() -> None:
-    """As alone: only the null version is there."""
+def test_version_ids_in_unversioned_bucket() -> None:
+    """As in a single delete, only the null version exists."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await fill(world, ["a", "b"])
         wanted = [Deletion(key="a", version="f" * 48), Deletion(key="b", version="null")]
@@ -240,11 +239,11 @@ def test_ids_of_versions_in_a_bucket_that_has_none() -> None:
         assert kinds(await delete_all(world, wanted)) == {None: 1, Kind.TOMBSTONE: 1}
         assert await world.keys() == ["a"]
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_lock_servers_that_cannot_answer_yet_are_waited_for() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_delete_waits_for_unresponsive_lock_servers() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await fill(world, names(3))
         silent = {world.names[2], world.names[3]}
@@ -254,11 +253,11 @@ def test_lock_servers_that_cannot_answer_yet_are_waited_for() -> None:
         world.lose = lambda sender, target, what: False
         assert kinds(await deleting) == {Kind.TOMBSTONE: 3}
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_protected_version_stays_and_the_others_go() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_protected_version_does_not_block_the_others() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await locked_bucket(world)
         await put(world, "k", b"older")
         held = await put(world, "k", b"held")
@@ -269,11 +268,11 @@ def test_a_protected_version_stays_and_the_others_go() -> None:
         assert kinds(outcomes) == {Kind.OBJECT: 3, ObjectLocked: 1}
         assert [v.version_id for v in await versions(world)] == [held]
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_key_that_somebody_holds_keeps_no_other() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_locked_key_does_not_block_the_others() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         keys = names(8)
         await fill(world, keys)
@@ -287,14 +286,14 @@ def test_a_key_that_somebody_holds_keeps_no_other() -> None:
         await deleting
         assert set(await world.keys(at=3)) <= {keys[5]}
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_writers_of_the_same_keys_lose_nothing(seed: int) -> None:
-    """What was acknowledged after the deletes had ended is there, and every key shows one of the values or none."""
+def test_concurrent_writes_are_not_lost(seed: int) -> None:
+    """A write acknowledged after the deletes survives, and all nodes agree on every key."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         keys = names(20)
         await fill(world, keys)
@@ -316,15 +315,15 @@ def test_writers_of_the_same_keys_lose_nothing(seed: int) -> None:
         await world.repair()
         assert not (await world.census()).short
 
-    simulate(story, seed=seed)
+    simulate(scenario, seed=seed)
 
 
 @pytest.mark.parametrize("with_versions", [False, True])
 @pytest.mark.parametrize("message", range(4, 40, 4))
-def test_a_member_that_goes_dark_in_the_middle(message: int, with_versions: bool) -> None:
-    """The others are enough, and each outcome that is told is true."""
+def test_member_power_off_during_batch_delete(message: int, with_versions: bool) -> None:
+    """The other nodes form a quorum, and every reported outcome is true."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         if with_versions:
             await versioned(world)
@@ -353,14 +352,14 @@ def test_a_member_that_goes_dark_in_the_middle(message: int, with_versions: bool
         assert len(await versions(world)) == (2 * len(keys) if with_versions else 0)
         assert not (await world.census()).short
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("message", range(2, 60, 6))
-def test_a_coordinator_that_goes_dark_in_the_middle(message: int) -> None:
-    """Every key is there, whole, or gone, and the same at every node; the request can be repeated."""
+def test_coordinator_power_off_during_batch_delete(message: int) -> None:
+    """Every key is either intact or deleted, all nodes agree, and the request can be repeated."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await versioned(world)
         keys = names(20)
@@ -383,11 +382,11 @@ def test_a_coordinator_that_goes_dark_in_the_middle(message: int) -> None:
         assert kinds(await delete_all(world, wanted, at=3)) == {Kind.MARKER: len(keys)}
         await everywhere_gone(world)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_request_that_is_too_late_for_a_dark_half_says_so_for_each_key() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_lost_quorum_is_reported_per_key() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         keys = names(5)
         await fill(world, keys)
@@ -399,11 +398,11 @@ def test_a_request_that_is_too_late_for_a_dark_half_says_so_for_each_key() -> No
         with pytest.raises(Dark):
             await world.on(3, lambda o, d: o.list_objects("bucket", deadline=d))
 
-    simulate(story)
+    simulate(scenario)
 
 
 async def hidden_and_whole(world: ClusterWorld, keys: Sequence[str], size: int = 100) -> None:
-    """What `fill` wrote lies behind one marker each, and nodes 3 and 4 alone can read it after repair."""
+    """Checks that each key has one delete marker, and that nodes 3 and 4 alone can read its data after repair."""
     await everywhere_gone(world)
     await world.repair()
     assert not (await world.census()).short
@@ -418,8 +417,8 @@ async def hidden_and_whole(world: ClusterWorld, keys: Sequence[str], size: int =
 
 @pytest.mark.parametrize("size", [0, 100, 100_000])
 @pytest.mark.parametrize("level", [feature_levels.COPIES - 1, feature_levels.COPIES])
-def test_drives_copy_their_own_shards_where_every_node_knows_how(level: int, size: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_drives_copy_shards_locally_if_feature_level_allows(level: int, size: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await versioned(world)
         await fill(world, names(4), size)
@@ -429,12 +428,12 @@ def test_drives_copy_their_own_shards_where_every_node_knows_how(level: int, siz
         assert ("CommitCopy" in said) == (level == feature_levels.COPIES)
         await hidden_and_whole(world, names(4), size)
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("lacking", [4, 8, 12, 16])
-def test_drives_that_have_nothing_to_copy_get_their_shards_from_others(lacking: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_drives_without_source_shard_get_it_from_peers(lacking: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await versioned(world)
         await fill(world, names(4))
@@ -445,11 +444,11 @@ def test_drives_that_have_nothing_to_copy_get_their_shards_from_others(lacking: 
         assert kinds(await delete_all(world, by_name(names(4)))) == {Kind.MARKER: 4}
         await hidden_and_whole(world, names(4))
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_copies_whose_votes_were_lost_are_asked_for_again_as_copies() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_failed_local_copies_are_retried_as_copies() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await versioned(world)
         await fill(world, names(4))
@@ -467,4 +466,4 @@ def test_copies_whose_votes_were_lost_are_asked_for_again_as_copies() -> None:
         assert set(asked.values()) == {2}
         await hidden_and_whole(world, names(4))
 
-    simulate(story)
+    simulate(scenario)

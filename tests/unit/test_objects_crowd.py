@@ -1,4 +1,4 @@
-"""Many uploads at once on slow drives, in virtual time: they take longer, and none fails for it."""
+"""Tests that many concurrent uploads to slow drives take longer but do not fail."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from node.protocol import drive_ops
 from tests.fakes.cluster_world import ClusterWorld, simulate
 from tests.fakes.memory_drive import MemoryDrive
 
-WRITE_S = 0.25  # that a drive takes for one stripe's shard, one after the other
+WRITE_S = 0.25  # per shard write; a drive writes one at a time
 UPLOADS = 16
 SIZE = 1_100_000  # two stripes
 
 
 def make_drives_slow(monkeypatch: pytest.MonkeyPatch) -> Counter[MemoryDrive]:
-    """-> the most writes that lay before each drive at once."""
+    """Serializes and slows down shard writes. Returns each drive's peak queue length."""
     free_at: dict[MemoryDrive, float] = {}
     waiting: Counter[MemoryDrive] = Counter()
     most: Counter[MemoryDrive] = Counter()
@@ -47,10 +47,10 @@ def make_drives_slow(monkeypatch: pytest.MonkeyPatch) -> Counter[MemoryDrive]:
     return most
 
 
-def test_more_uploads_than_the_drives_can_take_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_uploads_queue_on_slow_drives_without_failing(monkeypatch: pytest.MonkeyPatch) -> None:
     most = make_drives_slow(monkeypatch)
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         data = {f"k{n}": random.Random(n).randbytes(SIZE) for n in range(UPLOADS)}
         work = [asyncio.ensure_future(world.put(key, data[key])) for key in data]
@@ -62,5 +62,5 @@ def test_more_uploads_than_the_drives_can_take_at_once(monkeypatch: pytest.Monke
             states = {drive.state for drive in node.gate.local_drives()}
             assert states == {DriveState.ONLINE}, "a drive that was only busy is out"
 
-    simulate(story)
+    simulate(scenario)
     assert 1 < max(most.values()) <= DRIVE_BULK_GROUPS

@@ -1,4 +1,4 @@
-"""Jobs that look for work every few minutes."""
+"""Tests of the status of the lifecycle, cold storage and inventory jobs."""
 
 import asyncio
 
@@ -6,10 +6,10 @@ from node.limits import JOB_RETRY_INTERVAL_S
 from tests.fakes.cluster_world import ClusterWorld, simulate
 
 
-def test_a_job_that_found_no_quorum_soon_stops_saying_so() -> None:
-    """As after every start, when the first node is there before the others."""
+def test_quorum_problem_clears_soon_after_recovery() -> None:
+    """This happens at every cluster start, when one node is up before the others."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         node = world.node(1)
         cold, lifecycle, inventories = (
             node.engine.cold,
@@ -35,4 +35,4 @@ def test_a_job_that_found_no_quorum_soon_stops_saying_so() -> None:
         await asyncio.sleep(JOB_RETRY_INTERVAL_S)
         assert await problems() == ["", "", ""]
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""What lies on drives is ciphertext, and what was altered there is not served."""
+"""Tests that drives store only ciphertext and that altered ciphertext is not served."""
 
 from __future__ import annotations
 
@@ -15,10 +15,9 @@ from node.model.objects import NewObject
 from node.protocol import record as records
 from node.shards.bodies import BytesBody
 from node.shards.reader import MemoryReading
-from tests.fakes.cluster_world import ClusterWorld, simulate
+from tests.fakes.cluster_world import ClusterWorld, content, simulate
 from tests.fakes.key_ring import PlainRing
 from tests.fakes.virtual_time import SeededRng
-from tests.unit.test_objects_everyday import content
 from tests.unit.test_objects_moving import SHAPE, move
 
 S3 = NewObject(encryption=Encryption(method=Method.S3))
@@ -26,12 +25,12 @@ S3 = NewObject(encryption=Encryption(method=Method.S3))
 
 @pytest.fixture(autouse=True)
 def plain_keys(monkeypatch: pytest.MonkeyPatch) -> None:
-    """These nodes have no identities, where master keys are kept."""
+    """Replaces the master keys, because these nodes have no identity store."""
     monkeypatch.setattr("node.app.engine.MasterKeys", lambda *_: PlainRing())
 
 
 def stored(world: ClusterWorld) -> bytes:
-    """Everything on all drives."""
+    """Returns the contents of all drives."""
     found = []
     for disks in world.disks.values():
         for disk in disks:
@@ -41,8 +40,8 @@ def stored(world: ClusterWorld) -> bytes:
 
 
 @pytest.mark.parametrize("size", [100, 90_000, 2 * MIB + 77])
-def test_drives_hold_ciphertext_and_the_key_moves_along(size: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_drives_hold_ciphertext_that_survives_rebalance(size: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         data = content(size)
         await world.on(1, lambda o, d: o.put("bucket", "k", BytesBody(data), S3, deadline=d))
@@ -52,11 +51,11 @@ def test_drives_hold_ciphertext_and_the_key_moves_along(size: int) -> None:
         await move(world)
         assert await world.get("k", at=3) == data
 
-    simulate(story, **SHAPE)
+    simulate(scenario, **SHAPE)
 
 
-def test_parts_have_nonces_of_their_own() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_parts_have_distinct_nonces() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         same = content(5 * MIB)
         upload = await world.on(1, lambda o, d: o.create_upload("bucket", "k", S3, deadline=d))
@@ -79,10 +78,10 @@ def test_parts_have_nonces_of_their_own() -> None:
         seals = record.system[SEALS]
         assert seals[:16] != seals[len(seals) // 2 :][:16]
 
-    simulate(story)
+    simulate(scenario)
 
 
-async def test_an_altered_byte_breaks_the_reading() -> None:
+async def test_altered_ciphertext_fails_the_read() -> None:
     encrypter = Encrypter(PlainRing(), SeededRng(3))
     key = ObjectKey(bytes(range(32)), {})
     data = content(50_000)

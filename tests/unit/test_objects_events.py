@@ -1,4 +1,4 @@
-"""Events of buckets: none is lost, those of a key come in order, and who fails is asked again."""
+"""Tests that bucket notifications are delivered at least once, in order per key."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ RULE = (
 
 
 class Hooked(AnnouncingWorld):
-    """A cluster with a webhook that keeps what it is sent."""
+    """A cluster with a webhook that records its events."""
 
     webhooks = {"hook": Secret("http://hook/")}
 
@@ -53,17 +53,17 @@ class Hooked(AnnouncingWorld):
         return [event["s3"]["object"]["key"] for event in self.told]
 
 
-def run(story: Callable[[Hooked], Awaitable[None]]) -> None:
-    simulate_with(Hooked, story)  # type: ignore[arg-type]
+def run(scenario: Callable[[Hooked], Awaitable[None]]) -> None:
+    simulate_with(Hooked, scenario)  # type: ignore[arg-type]
 
 
 async def put(world: Hooked, key: str, data: bytes = b"1", at: int = 1) -> str:
-    """-> the ETag."""
+    """Returns the ETag."""
     return (await world.write(key, data, at=at)).etag
 
 
 async def left(world: Hooked) -> int:
-    """Documents with events that wait."""
+    """Counts the outbox documents."""
     entries, _ = await world.on(
         2,
         lambda o, d: world.node(2).engine.data_path.lister.entries(
@@ -73,8 +73,8 @@ async def left(world: Hooked) -> int:
     return len(entries)
 
 
-def test_each_write_is_told_once_in_order_and_leaves_nothing() -> None:
-    async def story(world: Hooked) -> None:
+def test_each_event_is_delivered_once_and_in_order() -> None:
+    async def scenario(world: Hooked) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         etags = [await put(world, "a b/ü", b"%d" % n, at=1 + n % 4) for n in range(6)]
         await world.remove("a b/ü", at=3)
@@ -91,11 +91,11 @@ def test_each_write_is_told_once_in_order_and_leaves_nothing() -> None:
         await world.turns()
         assert len(world.told) == 7
 
-    run(story)
+    run(scenario)
 
 
-def test_writers_at_all_nodes_lose_no_event_while_they_are_delivered() -> None:
-    async def story(world: Hooked) -> None:
+def test_writes_during_delivery_lose_no_event() -> None:
+    async def scenario(world: Hooked) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         done = asyncio.Event()
 
@@ -115,11 +115,11 @@ def test_writers_at_all_nodes_lose_no_event_while_they_are_delivered() -> None:
         assert len({e["s3"]["object"]["sequencer"] for e in world.told}) == len(world.told) == 48
         assert await left(world) == 0
 
-    run(story)
+    run(scenario)
 
 
 def slowly(read: Any) -> Any:
-    """Documents take their time to be read, so that a look at several sees them at different moments."""
+    """Slows down document reads, so that one scan sees the outboxes at different times."""
 
     async def slow(name: str, *, deadline: float) -> Any:
         document = await read(name, deadline=deadline)
@@ -129,12 +129,12 @@ def slowly(read: Any) -> Any:
     return slow
 
 
-def test_writes_one_after_another_at_changing_nodes_are_told_in_that_order(
+def test_sequential_writes_on_different_nodes_keep_their_order(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Though the outboxes are read at different moments: an event is sent at the second look that finds it."""
+    """Outboxes are read at different times, so an event is sent only by the second scan that finds it."""
 
-    async def story(world: Hooked) -> None:
+    async def scenario(world: Hooked) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         delivery = world.node(1).engine.delivery
         monkeypatch.setattr("node.object_jobs.delivery.EVENTS_CONCURRENCY", 1)
@@ -155,14 +155,14 @@ def test_writes_one_after_another_at_changing_nodes_are_told_in_that_order(
         await world.turns()
         assert [event["s3"]["object"]["eTag"] for event in world.told] == etags
 
-    run(story)
+    run(scenario)
 
 
-def test_what_was_acknowledged_is_told_after_power_offs_at_any_moment() -> None:
+def test_acknowledged_events_survive_power_off() -> None:
     acknowledged = 0
     for moment in range(5, 400, 30):
 
-        async def story(world: Hooked, moment: int = moment) -> None:
+        async def scenario(world: Hooked, moment: int = moment) -> None:
             nonlocal acknowledged
             await world.make("bucket", **{NOTIFICATION: RULE})
             sure: list[str] = []
@@ -178,12 +178,12 @@ def test_what_was_acknowledged_is_told_after_power_offs_at_any_moment() -> None:
             assert first == sorted(first), moment
             acknowledged += len(sure)
 
-        run(story)
+        run(scenario)
     assert acknowledged > 20
 
 
-def test_who_cannot_answer_rests_longer_each_time_and_gets_all_of_it_in_order() -> None:
-    async def story(world: Hooked) -> None:
+def test_failing_webhook_is_retried_with_backoff() -> None:
+    async def scenario(world: Hooked) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         asked: list[float] = []
 
@@ -208,15 +208,15 @@ def test_who_cannot_answer_rests_longer_each_time_and_gets_all_of_it_in_order() 
         await world.turns(1)
         assert status.problem == ""
 
-    run(story)
+    run(scenario)
 
 
-def test_a_refused_event_holds_up_its_key_alone_and_goes_at_last(
+def test_rejected_event_blocks_only_its_key_and_expires(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("node.object_jobs.delivery.EVENTS_KEEP_S", 30.0)
 
-    async def story(world: Hooked) -> None:
+    async def scenario(world: Hooked) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         world.answer = lambda event: 400 if event["s3"]["object"]["key"] == "bad" else 200
         for key in ("bad", "good", "bad", "fine"):
@@ -228,11 +228,11 @@ def test_a_refused_event_holds_up_its_key_alone_and_goes_at_last(
         await world.turns()
         assert await left(world) == 0 and len(world.told) == 2
 
-    run(story)
+    run(scenario)
 
 
-def test_outboxes_that_cannot_be_read_now_are_read_later(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story(world: Hooked) -> None:
+def test_unreadable_outbox_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(world: Hooked) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         await put(world, "k")
 
@@ -247,11 +247,11 @@ def test_outboxes_that_cannot_be_read_now_are_read_later(monkeypatch: pytest.Mon
         await world.turns()
         assert world.keys_told == ["k"]
 
-    run(story)
+    run(scenario)
 
 
-def test_a_cluster_without_webhooks_is_not_searched_for_events_all_the_time() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_outboxes_are_rarely_scanned_without_webhooks() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         delivery = world.node(1).engine.delivery
         looks = []
 
@@ -265,14 +265,14 @@ def test_a_cluster_without_webhooks_is_not_searched_for_events_all_the_time() ->
             await asyncio.sleep(1)
         assert len(looks) == 2
 
-    simulate_with(ClusterWorld, story)
+    simulate_with(ClusterWorld, scenario)
 
 
-def test_a_full_outbox_refuses_writes_and_forgets_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_outbox_refuses_writes_and_loses_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENT_BYTES", 1500)
     monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENTS", 4)
 
-    async def story(world: Hooked) -> None:
+    async def scenario(world: Hooked) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         taken = 0
         with pytest.raises(Unavailable, match="too many events"):
@@ -284,4 +284,4 @@ def test_a_full_outbox_refuses_writes_and_forgets_nothing(monkeypatch: pytest.Mo
         assert {f"k{n}" for n in range(taken)} == set(world.keys_told)
         await put(world, "again")
 
-    run(story)
+    run(scenario)

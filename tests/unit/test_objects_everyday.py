@@ -1,4 +1,4 @@
-"""The object layer on four nodes of four drives in one process: what clients do every day."""
+"""Tests of ordinary bucket, object and multipart operations on an in-process cluster."""
 
 from __future__ import annotations
 
@@ -25,23 +25,14 @@ from node.model.listings import CompletedPart
 from node.model.objects import ByteRange, Conditions, NewObject
 from node.protocol.record import Record
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import ClusterWorld, simulate
-
-
-def content(size: int, seed: int = 0) -> bytes:
-    """Bytes without a period that a stripe could hide."""
-    block = hashlib.sha256(seed.to_bytes(8, "big")).digest()
-    return b"".join(
-        hashlib.sha256(block + i.to_bytes(4, "big")).digest() for i in range(-(-size // 32))
-    )[:size]
-
+from tests.fakes.cluster_world import ClusterWorld, content, simulate
 
 SIZES = (0, 1, 2, 1023, 64 * 1024, MIB - 1, MIB, MIB + 1, 3 * MIB + 17, 9 * MIB)
 
 
 @pytest.mark.parametrize("parity", [None, 4])
-def test_objects_of_every_size_come_back_whole_at_every_node(parity: int | None) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_objects_of_every_size_round_trip_on_every_node(parity: int | None) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for size in SIZES:
             data = content(size, size)
@@ -53,11 +44,11 @@ def test_objects_of_every_size_come_back_whole_at_every_node(parity: int | None)
         census = await world.census()
         assert not census.short and census.by_shards == {16: len(SIZES) + 1}
 
-    simulate(story, parity=parity)
+    simulate(scenario, parity=parity)
 
 
 def test_other_geometries() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for size in (0, 5, 700_000, 2 * MIB + 1):
             await world.put(f"k{size}", content(size))
@@ -66,11 +57,11 @@ def test_other_geometries() -> None:
         assert len(await world.keys()) == 4
 
     for nodes, drives in ((1, 1), (1, 4), (2, 2), (3, 4), (4, 1), (4, 8)):
-        simulate(story, nodes=nodes, drives=drives)
+        simulate(scenario, nodes=nodes, drives=drives)
 
 
 def test_ranges_of_staged_and_inline_objects() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for size in (10_000, 2 * MIB + 5):
             data = content(size)
@@ -98,11 +89,11 @@ def test_ranges_of_staged_and_inline_objects() -> None:
                 with pytest.raises(InvalidRange):
                     await part(first, last)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_overwrite_and_delete_are_seen_everywhere_and_old_data_goes() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_overwrite_and_delete_are_visible_everywhere_and_free_old_data() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for round_, size in enumerate((3 * MIB, 10, 2 * MIB, 0, 5_000, MIB + 1)):
             await world.put("k", content(size, round_), at=1 + round_ % 4)
@@ -117,13 +108,13 @@ def test_overwrite_and_delete_are_seen_everywhere_and_old_data_goes() -> None:
         await world.put("k", b"again", at=4)
         assert await world.get("k", at=1) == b"again"
         await world.repair()
-        assert not any(disk.files for disks in world.disks.values() for disk in disks)
+        assert not any(disk.files for disk in world.all_disks())
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_buckets() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_create_list_and_delete_buckets() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         for name in ("zoo", "abc", "abc-1"):
             await world.bucket(name, at=2)
         with pytest.raises(BucketAlreadyExists):
@@ -158,11 +149,11 @@ def test_buckets() -> None:
             await world.put(f"new{at}", b"v", bucket="abc", at=at)
         assert await world.keys(bucket="abc") == ["new1", "new2", "new3", "new4"]
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_reading_what_is_not_there() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_missing_key_and_missing_bucket() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         with pytest.raises(NoSuchKey):
             await world.get("nothing")
@@ -173,11 +164,11 @@ def test_reading_what_is_not_there() -> None:
         with pytest.raises(NoSuchBucket):
             await world.put("k", b"", bucket="nowhere")
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_conditional_writes_and_reads() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
 
         async def put(data: bytes, conditions: Conditions, at: int = 1) -> str:
@@ -224,11 +215,11 @@ def test_conditional_writes_and_reads() -> None:
                     2, lambda o, d, c=conditions: o.head("bucket", "k", conditions=c, deadline=d)
                 )
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_refused_conditional_write_leaves_nothing_behind() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", b"there")
         with pytest.raises(PreconditionFailed):
@@ -244,13 +235,13 @@ def test_a_refused_conditional_write_leaves_nothing_behind() -> None:
                 ),
             )
         await world.repair()
-        assert not any(disk.files for disks in world.disks.values() for disk in disks)
+        assert not any(disk.files for disk in world.all_disks())
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_copy_keeps_or_replaces_metadata() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.bucket("other")
         for size in (100, 2 * MIB + 3):
@@ -291,11 +282,11 @@ def test_copy_keeps_or_replaces_metadata() -> None:
                 ),
             )
 
-    simulate(story)
+    simulate(scenario)
 
 
 class Upload:
-    """One multipart upload of a test."""
+    """A multipart upload."""
 
     def __init__(self, world: ClusterWorld, key: str = "big") -> None:
         self.world, self.key = world, key
@@ -348,8 +339,8 @@ class Upload:
         return [part.number for part in page.parts]
 
 
-def test_an_upload_may_end_with_an_empty_part_or_have_no_other() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_last_or_only_part_may_be_empty() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for parts in ((b"",), (content(MIN_PART_BYTES, 1), b"")):
             upload = await Upload(world).start()
@@ -360,11 +351,11 @@ def test_an_upload_may_end_with_an_empty_part_or_have_no_other() -> None:
             assert await world.get("big", at=3) == b"".join(parts)
             await world.repair()
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_multipart() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         upload = await Upload(world).start()
         one, two, three = content(MIN_PART_BYTES, 1), content(MIN_PART_BYTES + 9, 2), b"tail"
@@ -391,7 +382,7 @@ def test_multipart() -> None:
         assert (record.headers, record.metadata) == ({"content-type": "x/y"}, {"a": "b"})
         for node in (1, 2, 3, 4):
             assert await world.get("big", at=node) == one + two + three
-        # Said again, on any node, at once and after the clean-up: the same object.
+        # Repeating the request returns the same object, before and after the cleanup.
         assert (await upload.complete(1, 2, 3, at=3)).epoch == record.epoch
         await world.repair()
         assert (await upload.complete(1, 2, 3, at=4)).epoch == record.epoch
@@ -411,14 +402,14 @@ def test_multipart() -> None:
 
         assert [await numbered(n) for n in (1, 2, 3)] == [one, two, three]
         await world.repair()
-        kept = {data_id for disks in world.disks.values() for d in disks for data_id in d.files}
+        kept = {data_id for d in world.all_disks() for data_id in d.files}
         assert len(kept) == 3, "the part that was uploaded again has gone"
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_abort_forgets_everything() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_abort_removes_upload_and_parts() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         upload = await Upload(world).start()
         await upload.part(1, content(MIN_PART_BYTES))
@@ -428,13 +419,13 @@ def test_abort_forgets_everything() -> None:
             with pytest.raises(NoSuchUpload):
                 await call()
         await world.repair()
-        assert not any(disk.files for disks in world.disks.values() for disk in disks)
+        assert not any(disk.files for disk in world.all_disks())
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_parts_that_are_too_small_and_conditions_on_complete() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         upload = await Upload(world).start()
         await upload.part(1, b"small")
@@ -448,11 +439,11 @@ def test_parts_that_are_too_small_and_conditions_on_complete() -> None:
         await upload.complete(2)
         assert await world.get("big", at=4) == b"smaller"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_copied_parts() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         data = content(2 * MIN_PART_BYTES)
         await world.put("source", data)
@@ -485,11 +476,11 @@ def test_copied_parts() -> None:
         await upload.complete(at=3)
         assert await world.get("big", at=4) == data
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_parts_have_large_stripes_once_their_object_is_known_to_be_large() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_parts_of_large_objects_use_large_stripes() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         upload = await Upload(world, "k").start()
         parts = {3: content(8 * MIB), 4: content(8 * MIB, 1), 99: content(MIB + 1, 2)}
@@ -499,4 +490,4 @@ def test_parts_have_large_stripes_once_their_object_is_known_to_be_large() -> No
         assert [part.stripe_bytes for part in record.parts] == [MIB, 4 * MIB, 4 * MIB]
         assert await world.get("k", at=2) == b"".join(parts.values())
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""The object layer when drives, nodes and shards fail."""
+"""Tests of the object layer with failing nodes, drives and shards."""
 
 from __future__ import annotations
 
@@ -25,9 +25,8 @@ from node.protocol.drive_ops import DriveFault
 from node.quorum.messages import ShardWriteHeader
 from node.shards.bodies import BytesBody
 from node.shards.receiver import ShardReceiver
-from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
+from tests.fakes.cluster_world import ClusterWorld, Dark, content, simulate
 from tests.fakes.memory_drive import Disk
-from tests.unit.test_objects_everyday import content
 
 LARGE = 2 * MIB + 77
 SMALL = 3_000
@@ -39,7 +38,7 @@ def rot_file(disk: Disk, at: int = -5) -> None:
 
 
 def rot_inline(world: ClusterWorld, disk: Disk, key: str) -> None:
-    """Flips a bit of an inline shard, and lets the row's checksum agree: rot from before it was sealed."""
+    """Flips a bit of an inline shard and keeps the row's checksum valid."""
     from node.storage_engine.catalog import rows
 
     name = b"bucket\0" + key.encode()
@@ -56,8 +55,8 @@ def rot_inline(world: ClusterWorld, disk: Disk, key: str) -> None:
 
 
 # ---- nodes -------------------------------------------------------------------------------------------
-def test_one_node_dark_everything_works_and_its_return_is_repaired() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_requests_succeed_with_one_node_offline_and_it_is_repaired() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for size in (SMALL, LARGE):
             await world.put(f"before{size}", content(size))
@@ -84,11 +83,11 @@ def test_one_node_dark_everything_works_and_its_return_is_repaired() -> None:
         with pytest.raises(NoSuchKey):
             await world.get(f"before{SMALL}", at=4)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_node_lost_in_the_middle_of_an_upload_costs_it_nothing() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_put_survives_node_loss_mid_upload() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         sent = 0
 
@@ -109,11 +108,11 @@ def test_a_node_lost_in_the_middle_of_an_upload_costs_it_nothing() -> None:
         census = await world.census()
         assert not census.short and set(census.by_shards) == {16}
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_two_nodes_dark_reads_work_writes_are_refused_and_resume() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_two_offline_nodes_allow_reads_but_no_writes() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("small", content(SMALL))
         await world.put("large", content(LARGE))
@@ -136,11 +135,11 @@ def test_two_nodes_dark_reads_work_writes_are_refused_and_resume() -> None:
         await world.delete("small", at=1)
         assert await world.get("more", at=2) == content(LARGE)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_everything_off_at_once_loses_nothing_acknowledged() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_cluster_power_off_loses_no_acknowledged_write() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for number in range(20):
             await world.put(f"k{number:02}", content(1 + number * 40_000, number))
@@ -155,12 +154,12 @@ def test_everything_off_at_once_loses_nothing_acknowledged() -> None:
         await world.repair()
         assert not (await world.census()).short
 
-    simulate(story)
+    simulate(scenario)
 
 
 # ---- drives ------------------------------------------------------------------------------------------
-def test_hung_drives_delay_nobody_for_long_and_are_repaired() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_hung_drives_delay_requests_briefly_and_are_repaired() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("before", content(LARGE))
         hung = [world.node(1).drives[0], world.node(2).drives[1]]
@@ -175,17 +174,17 @@ def test_hung_drives_delay_nobody_for_long_and_are_repaired() -> None:
         assert world.clock.monotonic() - began < 15.0
         for drive in hung:
             drive.unhang()
-        await asyncio.sleep(10)  # three good checks
+        await asyncio.sleep(10)  # three successful health checks
         await world.repair()
         census = await world.census()
         assert not census.short and set(census.by_shards) == {16}
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("size", [SMALL, LARGE])
 def test_full_drives(size: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("before", content(size))
         for slot in range(0, 14, 2):
@@ -197,37 +196,39 @@ def test_full_drives(size: int) -> None:
             await world.put("too much", content(size, 2))
         assert refused.value.drives_full, "the client is told that waiting does not help"
         assert await world.get("before", at=3) == content(size)
-        await world.delete("before", at=2)  # a delete frees space; it must never need any
+        await world.delete("before", at=2)  # a delete must not need free space
         for slot in range(16):
             world.disk(slot).full = False
         await world.repair()
         census = await world.census()
         assert not census.short and set(census.by_shards) == {16}
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_rotten_shards_are_replaced_in_mid_read_and_repaired() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_corrupt_shards_are_replaced_mid_read_and_repaired() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(LARGE))
         await world.repair()
-        rotten = list(range(0, 16, 2))  # as many as there is parity
+        rotten = list(range(0, 16, 2))  # as many as the parity
         for slot in rotten:
             rot_file(world.disk(slot), -5 if slot % 4 else 200)
+        reported: list[str] = []
         for node in (1, 2, 3, 4):
+            world.node(node).metrics.corrupt_block = reported.append
             assert await world.get("k", at=node) == content(LARGE)
-        assert sum(len(world.node(n).metrics.rotten) for n in (1, 2, 3, 4)) >= 8
+        assert len(reported) >= 8
         await world.repair()
         for slot in range(1, 16, 2):
             rot_file(world.disk(slot))
         assert await world.get("k", at=1) == content(LARGE), "the first eight are whole again"
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_lost_shard_files_are_replaced_and_repaired() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(LARGE))
         await world.repair()
@@ -239,12 +240,12 @@ def test_lost_shard_files_are_replaced_and_repaired() -> None:
         census = await world.census()
         assert not census.short, census
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("count", [1, 4, 8])
-def test_rotten_inline_shards_are_replaced_and_repaired(count: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_corrupt_inline_shards_are_replaced_and_repaired(count: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(SMALL))
         await world.repair()
@@ -257,11 +258,11 @@ def test_rotten_inline_shards_are_replaced_and_repaired(count: int) -> None:
             rot_inline(world, world.disk(slot), "k")
         assert await world.get("k", at=1) == content(SMALL)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_one_shard_too_few_is_an_honest_error_and_never_wrong_bytes() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_corruption_beyond_parity_raises_data_corrupt() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("large", content(LARGE))
         await world.put("small", content(SMALL))
@@ -275,7 +276,7 @@ def test_one_shard_too_few_is_an_honest_error_and_never_wrong_bytes() -> None:
                 await world.get(key, at=2)
             (logged,) = [line for line in logs if line["event"] == "object data corrupt"]
             assert (logged["bucket"], logged["key"]) == ("bucket", key)
-        # One hopeless object never stops the repair of the others.
+        # An unrecoverable object must not block other repairs.
         world.disk(3).refuse = lambda op: (
             DriveFault.IO if isinstance(op, drive_ops.Commit) else None
         )
@@ -285,15 +286,13 @@ def test_one_shard_too_few_is_an_honest_error_and_never_wrong_bytes() -> None:
             for node in world.up():
                 await world.spawn(node.life, node.engine.repairs.round())
             await asyncio.sleep(2)
-        assert all(
-            disk.engine.get(b"rbucket\0third") for disks in world.disks.values() for disk in disks
-        )
+        assert all(disk.engine.get(b"rbucket\0third") for disk in world.all_disks())
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_slow_node_is_replaced_in_mid_read() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         data = content(12 * MIB)
         await world.put("k", data)
@@ -304,14 +303,14 @@ def test_a_slow_node_is_replaced_in_mid_read() -> None:
         assert await world.get("k", at=1) == data
         assert world.clock.monotonic() - began < 5.0
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("size", [SMALL, 3 * LARGE])
-def test_drives_that_are_late_are_waited_for_where_no_others_are_left(size: int) -> None:
-    """A machine that is starved of processor time is slow here and there; its objects are readable all the same."""
+def test_read_waits_for_late_drives_that_it_needs(size: int) -> None:
+    """On a machine short of CPU, random drives respond late."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(size))
         await world.repair()
@@ -323,14 +322,14 @@ def test_drives_that_are_late_are_waited_for_where_no_others_are_left(size: int)
         for node in (1, 2, 3):
             assert await world.get("k", at=node) == content(size)
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("size", [SMALL, LARGE])
-def test_votes_and_pages_of_late_drives_are_asked_for_again(size: int) -> None:
-    """Nine of twelve drives are needed to write, and six of them are slow: that is no reason to refuse."""
+def test_writes_and_listings_retry_late_drives(size: int) -> None:
+    """A write needs nine of the twelve drives, and six of them are slow."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("old", content(size))
         await world.repair()
@@ -345,16 +344,16 @@ def test_votes_and_pages_of_late_drives_are_asked_for_again(size: int) -> None:
         await world.delete("new", at=3)
         assert await world.get("old", at=1) == content(size, 2)
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize(
     ("moment", "count"), [("upload data", 20), ("COMMIT", 1), ("COMMIT answer", 1)]
 )
 def test_a_power_off_during_an_upload_that_a_slow_node_missed(moment: str, count: int) -> None:
-    """Eight drives have the data, nine are needed: the slow node's get it from them."""
+    """Eight drives have the data and nine are needed, so the slow node's shards are reconstructed."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         slow, left = world.disks[world.names[2]], count
         for disk in slow:
@@ -373,11 +372,11 @@ def test_a_power_off_during_an_upload_that_a_slow_node_missed(moment: str, count
         assert not world.node(4).life.alive
         assert await world.get("k", at=3) == content(24 * MIB)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_laggard_is_dropped_from_an_upload() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_slow_node_is_dropped_from_upload() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for disk in world.disks[world.names[2]]:
             disk.delay_s = 2.9
@@ -391,29 +390,29 @@ def test_a_laggard_is_dropped_from_an_upload() -> None:
         await world.repair()
         assert not (await world.census()).short
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("size", [LARGE, 12 * MIB])
 @pytest.mark.parametrize("silent_s", [0.0, QUIET_AFTER_S])
-def test_a_laggard_is_waited_for_while_another_node_keeps_silent(
+def test_upload_waits_for_slow_node_while_another_is_unresponsive(
     size: int, silent_s: float
 ) -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for disk in world.disks[world.names[0]]:
             disk.delay_s = 0.7
         world.power_off(4)
-        await asyncio.sleep(silent_s)  # nobody takes it for dead yet, and buffers take data for it
+        await asyncio.sleep(silent_s)  # not yet declared offline; buffers still accept its data
         await world.put("k", content(size))
         assert await world.get("k", at=2) == content(size)
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("size", [SMALL, LARGE])
-def test_a_vote_that_is_lost_with_its_link_is_asked_for_again(size: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_lost_commit_response_is_retried(size: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         world.power_off(2)
         await world.notice()
@@ -426,13 +425,11 @@ def test_a_vote_that_is_lost_with_its_link_is_asked_for_again(size: int) -> None
             return True
 
         world.lose = lose
-        await world.put(
-            "k", content(size)
-        )  # nine of the twelve drives are needed: those of all three nodes
+        await world.put("k", content(size))  # needs nine of twelve drives, so all three nodes
         assert lost
         assert await world.get("k", at=4) == content(size)
 
-    simulate(story)
+    simulate(scenario)
 
 
 # ---- memory ------------------------------------------------------------------------------------------
@@ -442,8 +439,8 @@ async def no_buffer_is_held(world: ClusterWorld) -> None:
         assert node.arena.free_bytes == node.arena.size_bytes, node.name
 
 
-def test_requests_that_are_called_off_leave_no_buffer_behind() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_cancelled_requests_leak_no_buffer() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         data = content(6 * MIB)
         await world.put("k", data)
@@ -468,13 +465,13 @@ def test_requests_that_are_called_off_leave_no_buffer_behind() -> None:
         await no_buffer_is_held(world)
         assert await world.get("k", at=1) == data
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_an_upload_that_is_called_off_leaves_no_buffer_at_a_slow_receiver() -> None:
-    """Whoever falls behind is dropped: the stream's handler ends while it waits for its drives."""
+def test_cancelled_upload_leaks_no_buffer_on_slow_receiver() -> None:
+    """The slow receiver is dropped, so its stream handler ends while it waits for its drives."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         slow = world.names[1]
         for disk in world.disks[slow]:
@@ -487,10 +484,10 @@ def test_an_upload_that_is_called_off_leaves_no_buffer_at_a_slow_receiver() -> N
         await put
         await no_buffer_is_held(world)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_an_upload_whose_client_leaves_before_a_stripe_is_encoded_leaves_no_buffer_behind() -> None:
+def test_upload_cancelled_before_encoding_leaks_no_buffer() -> None:
     class Leaving(BytesBody):
         request: asyncio.Task[None] | None = None
 
@@ -500,7 +497,7 @@ def test_an_upload_whose_client_leaves_before_a_stripe_is_encoded_leaves_no_buff
                 self.request = None
             return await super().readinto(view)
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         node, body = world.node(1), Leaving(content(6 * MIB))
 
@@ -513,11 +510,11 @@ def test_an_upload_whose_client_leaves_before_a_stripe_is_encoded_leaves_no_buff
         assert request.cancelled()
         await no_buffer_is_held(world)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_an_upload_that_is_given_up_leaves_no_file_behind_at_a_late_drive() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_aborted_upload_leaves_no_file_on_late_drive() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         node = world.node(1)
         view = node.engine.cluster.views[0]
         rows = tuple((drive, b"header") for drive in view.by_node[node.name].drives)
@@ -529,11 +526,11 @@ def test_an_upload_that_is_given_up_leaves_no_file_behind_at_a_late_drive() -> N
         await asyncio.sleep(5)
         assert not any(drive.stages for drive in node.drives)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_failed_requests_leave_no_buffer_behind() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_failed_requests_leak_no_buffer() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(6 * MIB))
         for slot in range(9):
@@ -547,14 +544,14 @@ def test_failed_requests_leave_no_buffer_behind() -> None:
                 await world.put("k2", content(6 * MIB), at=node)
         await no_buffer_is_held(world)
 
-    simulate(story)
+    simulate(scenario)
 
 
-# ---- multipart across faults ----------------------------------------------------------------------------
+# ---- multipart uploads ----
 async def upload_parts_that_were_missed(
     world: ClusterWorld, dark_ones: Sequence[int]
 ) -> tuple[str, tuple[CompletedPart, ...]]:
-    """One part for each node, which is dark meanwhile; -> the upload's id and its parts."""
+    """Uploads one part while each of these nodes is offline. Returns the upload id and the parts."""
     info = await world.on(1, lambda o, d: o.create_upload("bucket", "big", NewObject(), deadline=d))
     chosen = []
     for number, dark in enumerate(dark_ones, start=1):
@@ -573,12 +570,12 @@ async def upload_parts_that_were_missed(
 
 
 @pytest.mark.parametrize("dark_ones", [(4, 3), (4, 3, 2), (4, 3, 2, 1)])
-def test_parts_that_different_nodes_missed_complete_all_the_same(
+def test_upload_completes_although_each_part_missed_a_node(
     dark_ones: tuple[int, ...],
 ) -> None:
-    """Eight, four or none of the drives have all parts, nine are needed: the rest is brought there first."""
+    """Eight, four or no drives have all parts, but nine must, so the missing shards are rebuilt first."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         upload_id, chosen = await upload_parts_that_were_missed(world, dark_ones)
         record = await world.on(
@@ -594,14 +591,14 @@ def test_parts_that_different_nodes_missed_complete_all_the_same(
         assert not (await world.census()).short
         assert await world.get("big", at=4) == whole
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("step", range(5, 250, 35))
-def test_a_power_off_while_missing_parts_are_brought(step: int) -> None:
-    """Complete is cut anywhere in it: it counts or not, and repeating it ends it."""
+def test_power_off_while_missing_parts_are_rebuilt(step: int) -> None:
+    """CompleteMultipartUpload is atomic at every crash point, and a retry finishes it."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         upload_id, chosen = await upload_parts_that_were_missed(world, (4, 3, 1))
 
@@ -637,12 +634,12 @@ def test_a_power_off_while_missing_parts_are_brought(step: int) -> None:
         await world.repair()
         assert not (await world.census()).short
 
-    simulate(story, seed=step)
+    simulate(scenario, seed=step)
 
 
-# ---- dead nodes and requests ------------------------------------------------------------------------
-def test_a_request_at_a_node_that_dies_ends() -> None:
-    async def story(world: ClusterWorld) -> None:
+# ---- offline and slow peers ----
+def test_request_ends_when_its_node_loses_power() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         world.on_send = lambda sender, target, what: (
             world.power_off(2) if what == "COMMIT" and world.node(2).life.alive else None
@@ -650,15 +647,15 @@ def test_a_request_at_a_node_that_dies_ends() -> None:
         with pytest.raises(Dark):
             await world.put("k", b"v", at=2)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_key_whose_writer_died_is_written_by_another_also_right_after_the_start() -> None:
-    """Drives that were opened lately may have forgotten old writes, but not one that began since."""
+def test_key_of_crashed_writer_is_writable_right_after_startup() -> None:
+    """A recently opened drive may have lost old writes, but none that started after it was opened."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
-        for number in range(10):  # node 1 learns to take keys that it does not know for new ones
+        for number in range(10):  # node 1 learns to guess that unknown keys are new
             await world.put(f"new{number}", b"", at=1)
             await world.put("k", b"%d" % number, at=4)
         world.on_send = lambda sender, target, what: (
@@ -671,48 +668,48 @@ def test_a_key_whose_writer_died_is_written_by_another_also_right_after_the_star
         await world.put("k", b"by another", at=1)
         assert await world.get("k", at=2) == b"by another"
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_peer_that_does_badly_is_not_read_from_while_others_suffice() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_reads_skip_an_avoided_peer() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(LARGE))
         await world.repair()
         slow = world.names[1]
         for disk in world.disks[slow]:
             disk.delay_s = 1.0
-        world.nodes[world.names[0]].metrics.steps[slow] = Avoidance.AVOIDED_FOR_READS
+        world.nodes[world.names[0]].metrics.avoided[slow] = Avoidance.AVOIDED_FOR_READS
         began = world.clock.monotonic()
         assert await world.get("k", at=1) == content(LARGE)
         assert world.clock.monotonic() - began < 0.1
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_drive_that_does_badly_is_not_read_from_while_others_suffice() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_reads_skip_an_avoided_drive() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(LARGE))
         await world.repair()
         sick = world.names[1]
         world.disks[sick][2].delay_s = 0.2
-        world.nodes[sick].metrics.steps[f"/{sick}/disk3"] = Avoidance.AVOIDED_FOR_READS
-        world.nodes[sick].engine.gauge()  # as it does twice a second
+        world.nodes[sick].metrics.avoided[f"/{sick}/disk3"] = Avoidance.AVOIDED_FOR_READS
+        world.nodes[sick].engine.gauge()  # normally runs twice a second
         await asyncio.sleep(2.0)
         for number in (1, 2):
             began = world.clock.monotonic()
             assert await world.get("k", at=number) == content(LARGE)
-            # Once for the record, at the most; without the step each stripe waits for the drive.
+            # At most the record read waits. Without avoidance, every stripe would.
             assert world.clock.monotonic() - began < LATE_DRIVE_S
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_drive_that_was_late_keeps_no_unfinished_file() -> None:
-    """Whoever writes goes on without it; the object may be gone before repair comes by."""
+def test_late_drive_keeps_no_staged_file() -> None:
+    """The writer continues without the drive, and the object may be deleted before repair reaches it."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         late = [world.disks[world.names[number]][2] for number in (0, 1)]
         for disk in late:
@@ -724,11 +721,11 @@ def test_a_drive_that_was_late_keeps_no_unfinished_file() -> None:
         drives = [drive for node in world.up() for drive in node.drives]
         assert [len(drive.stages) for drive in drives] == [0] * 16
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_who_joins_the_read_of_a_bucket_waits_by_its_own_deadline() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_shared_bucket_read_honors_each_deadline() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         now = world.clock.monotonic()
         world.lose = lambda sender, target, what: world.clock.monotonic() < now + 1.0
@@ -743,4 +740,4 @@ def test_who_joins_the_read_of_a_bucket_waits_by_its_own_deadline() -> None:
         assert world.clock.monotonic() < now + 0.6
         await long
 
-    simulate(story)
+    simulate(scenario)

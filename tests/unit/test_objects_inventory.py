@@ -1,4 +1,4 @@
-"""Inventories: what is in a bucket stands in another one each day, whole, once, whoever loses power on the way."""
+"""Tests that inventory reports are complete, written once per period and survive power-offs."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ ALL = (
 
 
 class Quick(ClusterWorld):
-    """A day is over in no time."""
+    """A cluster with short days."""
 
     day_s = DAY_S
 
@@ -52,7 +52,7 @@ def document(
 
 
 async def configure(world: ClusterWorld, text: str, **settings: str) -> None:
-    """`text` "": the configuration is taken away."""
+    """Sets the inventory configuration, or deletes it if `text` is empty."""
 
     def change(there: dict[str, str]) -> None:
         there.update(settings)
@@ -68,7 +68,7 @@ async def buckets(world: ClusterWorld, text: str, **settings: str) -> None:
 
 
 async def work(world: ClusterWorld, turns: int = 1) -> None:
-    """Turns at every node, and time until the next look."""
+    """Runs the inventory job on every node and waits until it is due again."""
     for _ in range(turns):
         for node in world.up():
             await world.spawn(node.life, node.engine.inventories.run_once())
@@ -76,7 +76,7 @@ async def work(world: ClusterWorld, turns: int = 1) -> None:
 
 
 async def reports(world: ClusterWorld, at: int = 2) -> list[dict[str, Any]]:
-    """The manifests of the whole reports, with their rows as `rows`. Every file is as its manifest says."""
+    """Returns the manifests of the complete reports with their `rows`, after checking each file's size and MD5."""
     found = []
     keys = await world.keys(at=at, bucket="reports")
     for key in keys:
@@ -102,12 +102,12 @@ def keys_of(report: dict[str, Any]) -> list[str]:
     return [unquote(row["Key"]) for row in report["rows"]]
 
 
-def run(story) -> None:
-    simulate_with(Quick, story)
+def run(scenario) -> None:
+    simulate_with(Quick, scenario)
 
 
 def test_a_report_has_the_layout_of_aws() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await buckets(world, document("ETag Size", prefix="a/"))
         for key in ("a/1 =ü", "b", "a/2"):
             await world.put(key, key.encode())
@@ -137,11 +137,11 @@ def test_a_report_has_the_layout_of_aws() -> None:
             f'"bucket","a/1%20%3D%C3%BC","7","{etags[0]}"\n"bucket","a/2","3","{etags[1]}"\n'
         )
 
-    run(story)
+    run(scenario)
 
 
-def test_a_webhook_hears_that_a_report_is_whole() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_report_files_trigger_notifications() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         assert isinstance(world, Hooked)
         await buckets(world, document())
         await world.on(
@@ -155,13 +155,13 @@ def test_a_webhook_hears_that_a_report_is_whole() -> None:
         names = [key.rpartition("/")[2] for key in world.keys_told]
         assert sorted(names) == ["manifest.checksum", "manifest.json", "symlink.txt"]
 
-    simulate_with(Hooked, story)
+    simulate_with(Hooked, scenario)
 
 
 def test_every_version_with_every_column() -> None:
     rule = "<Rule><ID>r</ID><Prefix/><Status>Enabled</Status><Expiration><Days>9</Days></Expiration></Rule>"
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await buckets(world, "")
         await world.put("k", b"before")
         await configure(
@@ -207,14 +207,14 @@ def test_every_version_with_every_column() -> None:
         assert {row["EncryptionStatus"] for row in versions} == {"NOT-SSE"}
         assert versions[0]["ObjectAccessControlList"] != versions[1]["ObjectAccessControlList"]
 
-    run(story)
+    run(scenario)
 
 
-def test_reports_come_each_day_and_after_a_change_but_not_without_a_configuration() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_reports_are_written_daily_and_after_configuration_changes() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await buckets(world, document())
         await work(world, turns=3)
-        assert len(await reports(world)) == 1  # of nothing, but whole
+        assert len(await reports(world)) == 1  # empty but complete
         await asyncio.sleep(DAY_S - world.clock.now() % DAY_S)
         await work(world, turns=3)
         assert len(await reports(world)) == 2
@@ -226,7 +226,7 @@ def test_reports_come_each_day_and_after_a_change_but_not_without_a_configuratio
         await work(world, turns=2)
         assert len(await reports(world)) == 3
 
-    run(story)
+    run(scenario)
 
 
 def test_weekly_reports_come_on_sundays() -> None:
@@ -245,14 +245,14 @@ def test_weekly_reports_come_on_sundays() -> None:
 
 
 @pytest.mark.parametrize("messages", range(40, 320, 40))
-def test_another_node_finishes_what_one_that_lost_power_began(
+def test_another_node_finishes_report_after_power_off(
     messages: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """At whatever message: the report is whole, names each key once, and no other data file is left."""
+    """The report is complete, lists each key once and leaves no orphaned data file."""
     monkeypatch.setattr(inventory, "PAGE_KEYS", 4)
     monkeypatch.setattr(inventory, "INVENTORY_FILE_BYTES", 1)
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await buckets(world, document("Size", "All" if messages % 80 else "Current"))
         keys = [f"k{number:02d}" for number in range(14)]
         for key in keys:
@@ -264,16 +264,16 @@ def test_another_node_finishes_what_one_that_lost_power_began(
         named = {file["key"] for report in found for file in report["files"]}
         assert named == {key for key in await world.keys(at=2, bucket="reports") if "/data/" in key}
 
-    run(story)
+    run(scenario)
 
 
-def test_a_long_report_takes_several_turns_and_lets_others_in_between(
+def test_long_report_is_interleaved_with_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(inventory, "PAGE_KEYS", 4)
     monkeypatch.setattr(inventory, "INVENTORY_RUN_S", 0.02)
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await buckets(world, document())
         await world.on(
             1,
@@ -296,16 +296,16 @@ def test_a_long_report_takes_several_turns_and_lets_others_in_between(
         long = next(r for r in await reports(world) if r["sourceBucket"] == "bucket")
         assert keys_of(long) == keys and len(long["files"]) > 2
 
-    run(story)
+    run(scenario)
 
 
-def test_a_report_that_nobody_wants_any_more_leaves_nothing(
+def test_deleting_the_configuration_removes_partial_report(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(inventory, "PAGE_KEYS", 4)
     monkeypatch.setattr(inventory, "INVENTORY_RUN_S", 0.02)
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await buckets(world, document(), versioning="Enabled")
         await world.on(
             1,
@@ -323,13 +323,13 @@ def test_a_report_that_nobody_wants_any_more_leaves_nothing(
         left = await world.on(1, lambda o, d: o.list_versions("reports", deadline=d))
         assert left.versions == ()
 
-    run(story)
+    run(scenario)
 
 
-def test_two_nodes_that_think_they_are_in_charge_harm_nothing() -> None:
-    """The first one is overtaken while it writes a data file."""
+def test_two_leaders_write_one_report() -> None:
+    """The second node overtakes the first while that writes a data file."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await buckets(world, document())
         await world.put("k", b"1")
         for node in world.up():
@@ -351,11 +351,11 @@ def test_two_nodes_that_think_they_are_in_charge_harm_nothing() -> None:
         there = [key for key in await world.keys(bucket="reports") if "/data/" in key]
         assert there == [file["key"] for file in report["files"]]
 
-    run(story)
+    run(scenario)
 
 
-def test_a_destination_that_takes_nothing_holds_up_no_other_report() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_failing_destination_blocks_no_other_report() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await buckets(world, document())
         await world.bucket("elsewhere")
         other = document().replace("reports", "elsewhere")
@@ -382,4 +382,4 @@ def test_a_destination_that_takes_nothing_holds_up_no_other_report() -> None:
         assert keys_of(report) == ["k"]
         assert world.node(1).engine.inventories.problem == ""
 
-    run(story)
+    run(scenario)

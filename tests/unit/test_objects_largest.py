@@ -1,4 +1,4 @@
-"""The largest object that S3 knows: 10,000 parts of 5 GiB. Its sizes and records, not its data."""
+"""Tests of the sizes and records (not the data) of the largest S3 object: 10,000 parts of 5 GiB."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def parts(algorithm: str = "SHA512") -> tuple[Part, ...]:
 
 
 def largest() -> Record:
-    """With the longest description that it can have."""
+    """Returns its record, with the maximum of metadata."""
     return Record(
         epoch=bytes(24),
         base=bytes(24),
@@ -58,13 +58,13 @@ def largest() -> Record:
     )
 
 
-def test_its_record_fits_into_a_page_of_a_scan() -> None:
+def test_record_fits_into_a_scan_page() -> None:
     data = records.encode(largest())
     assert len(data) < SCAN_PAGE_BYTES
     assert records.decode(data).size == records.counted_of(data)[1] == MAX_OBJECT_BYTES
 
 
-def test_its_last_bytes_are_in_its_last_part() -> None:
+def test_last_bytes_are_in_the_last_part() -> None:
     record = largest()
     assert resolve_range(record, ByteRange(first=None, last=1), None) == (LAST, MAX_OBJECT_BYTES)
     assert resolve_range(record, None, MAX_PARTS) == (
@@ -76,8 +76,8 @@ def test_its_last_bytes_are_in_its_last_part() -> None:
 
 
 @pytest.mark.parametrize("algorithm", ["CRC32", "CRC32C", "CRC64NVME"])
-def test_its_checksum_comes_of_those_of_its_parts(algorithm: str) -> None:
-    """Of runs of zeros, whose lengths alone decide: the halves give the same as the quarters."""
+def test_checksum_is_combined_from_the_parts(algorithm: str) -> None:
+    """Combining the checksums of both halves equals combining those of all parts."""
     half = MAX_PARTS // 2
 
     def joined(pieces: tuple[Part, ...]) -> dict[str, str]:
@@ -91,7 +91,7 @@ def test_its_checksum_comes_of_those_of_its_parts(algorithm: str) -> None:
     assert joined(tuple(halves)) == joined(parts(algorithm))
 
 
-def test_the_document_that_completes_it_is_read() -> None:
+def test_complete_request_is_parsed() -> None:
     value = base64.b64encode(bytes(64)).decode()
     entries = "".join(
         f"\n  <Part>\n    <ETag>&quot;{'f' * 32}&quot;</ETag>\n    <PartNumber>{number}</PartNumber>\n"
@@ -103,8 +103,8 @@ def test_the_document_that_completes_it_is_read() -> None:
     assert len(completed_parts(data)) == MAX_PARTS
 
 
-def test_it_is_completed_listed_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Ten parts stand for the ten thousand, each as large as a thousand of them."""
+def test_object_is_completed_listed_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Ten parts stand in for the 10,000, each reported as 1,000 times the maximum size."""
     size = MAX_OBJECT_BYTES // 10
     find = UploadRecords.parts
 
@@ -119,7 +119,7 @@ def test_it_is_completed_listed_and_counted(monkeypatch: pytest.MonkeyPatch) -> 
 
     monkeypatch.setattr(UploadRecords, "parts", grown)
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with ClusterWorld() as world:
             await world.on(1, lambda o, d: o.create_bucket("bucket", "me", deadline=d))
             begun = await world.on(
@@ -139,7 +139,7 @@ def test_it_is_completed_listed_and_counted(monkeypatch: pytest.MonkeyPatch) -> 
                 ),
             )
             assert record.size == MAX_OBJECT_BYTES > 48 * 1024 * GIB > MAX_PUT_BYTES
-            await asyncio.sleep(2.0)  # until every drive has heard what was decided
+            await asyncio.sleep(2.0)  # until every drive has the commit notification
             for node in (1, 3):
                 listed = await world.on(node, lambda o, d: o.list_objects("bucket", deadline=d))
                 assert [entry.size for entry in listed.objects] == [MAX_OBJECT_BYTES]
@@ -148,4 +148,4 @@ def test_it_is_completed_listed_and_counted(monkeypatch: pytest.MonkeyPatch) -> 
             with pytest.raises(Exception, match="larger than the maximum allowable size"):
                 await world.on(2, lambda o, d: o.copy("bucket", "k", "bucket", "c", deadline=d))
 
-    run_virtual(story())
+    run_virtual(scenario())

@@ -1,4 +1,4 @@
-"""Lifecycle rules are carried out: what is due goes, once and nothing else, whatever else goes on."""
+"""Tests that lifecycle rules expire exactly what is due, also during writes and failures."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ DAY_S = 100.0
 
 
 class Quick(ClusterWorld):
-    """A day of rules is over in no time."""
+    """A cluster with short days."""
 
     day_s = DAY_S
 
@@ -37,12 +37,12 @@ async def bucket(world: ClusterWorld, rules: str, **settings: str) -> None:
 
 
 async def midnight(world: ClusterWorld) -> None:
-    """Until just after the next one."""
+    """Sleeps until just after the next midnight."""
     await asyncio.sleep(DAY_S - world.clock.now() % DAY_S + 1)
 
 
 async def work(world: ClusterWorld, turns: int = 3) -> int:
-    """Turns at every node; -> how many things expired by now."""
+    """Runs the lifecycle job on every node. Returns the total number of expirations so far."""
     for _ in range(turns):
         for node in world.up():
             await world.spawn(node.life, node.engine.lifecycle.run_once())
@@ -50,8 +50,8 @@ async def work(world: ClusterWorld, turns: int = 3) -> int:
     return sum(node.engine.lifecycle.status.expired for node in world.up())
 
 
-def run(story) -> None:
-    simulate_with(Quick, story)
+def run(scenario) -> None:
+    simulate_with(Quick, scenario)
 
 
 def test_days_end_at_midnight() -> None:
@@ -59,7 +59,7 @@ def test_days_end_at_midnight() -> None:
 
 
 def test_objects_expire_by_age_size_and_tags() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         where = (
             "<Filter><And><Prefix>tmp/</Prefix><Tag><Key>a</Key><Value>b</Value></Tag>"
             "<ObjectSizeGreaterThan>2</ObjectSizeGreaterThan></And></Filter>"
@@ -84,11 +84,11 @@ def test_objects_expire_by_age_size_and_tags() -> None:
         assert await work(world) == 1
         assert await world.keys() == ["other", "tmp/small", "tmp/untagged"]
 
-    run(story)
+    run(scenario)
 
 
-def test_older_versions_markers_and_uploads() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_noncurrent_versions_markers_and_uploads_expire() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await bucket(
             world,
             rule(
@@ -117,11 +117,11 @@ def test_older_versions_markers_and_uploads() -> None:
         uploads = await world.on(1, lambda o, d: o.list_uploads("bucket", deadline=d))
         assert uploads.uploads == ()
 
-    run(story)
+    run(scenario)
 
 
-def test_what_is_protected_stays() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_protected_version_does_not_expire() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         noncurrent = "<NoncurrentDays>1</NoncurrentDays>"
         await bucket(
             world,
@@ -148,15 +148,15 @@ def test_what_is_protected_stays() -> None:
         assert held in left and free not in left and len(left) == 2
         assert sum(node.engine.lifecycle.status.protected for node in world.up()) == 1
 
-    run(story)
+    run(scenario)
 
 
-def test_an_object_that_was_written_anew_since_it_was_listed_stays() -> None:
-    """A client and the job meet at every moment; what was acknowledged after the day ended stays."""
+def test_object_overwritten_after_listing_does_not_expire() -> None:
+    """The overwrite races with the job at varying offsets, and must always survive."""
     stayed = 0
     for moment in range(0, 16, 2):
 
-        async def story(world: ClusterWorld, moment: int = moment) -> None:
+        async def scenario(world: ClusterWorld, moment: int = moment) -> None:
             nonlocal stayed
             await bucket(world, rule("<Expiration><Days>1</Days></Expiration>"))
             await world.put("k", b"old")
@@ -171,16 +171,16 @@ def test_an_object_that_was_written_anew_since_it_was_listed_stays() -> None:
             assert await world.get("k") == b"new"
             stayed += 1
 
-        run(story)
+        run(scenario)
     assert stayed == 8
 
 
-def test_another_node_goes_on_where_one_lost_power_and_none_works_while_a_drive_is_away(
+def test_expiration_pauses_while_drives_are_offline_and_resumes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("node.object_jobs.lifecycle.EXPIRATION_BATCH", 3)
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await bucket(world, rule("<Expiration><Days>1</Days></Expiration>"))
         for number in range(12):
             await world.put(f"k{number}", b"1")
@@ -198,19 +198,19 @@ def test_another_node_goes_on_where_one_lost_power_and_none_works_while_a_drive_
         with pytest.raises(NoSuchKey):
             await world.get("k0", at=3)
 
-    run(story)
+    run(scenario)
 
 
-def test_rules_that_are_off_do_nothing() -> None:
+def test_disabled_rules_are_ignored() -> None:
     on = rule("<Expiration><Days>1</Days></Expiration>")
     assert len(rules_of(on)) == 1
     assert rules_of(on.replace("Enabled", "Disabled")) == ()
 
 
-def test_an_upload_that_cannot_be_aborted_holds_up_nothing_else(
+def test_failing_abort_blocks_no_other_expiration(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await bucket(
             world,
             rule(
@@ -242,4 +242,4 @@ def test_an_upload_that_cannot_be_aborted_holds_up_nothing_else(
         page = await world.on(2, lambda o, d: o.list_uploads("bucket", deadline=d))
         assert [upload.key for upload in page.uploads] == ["a"]
 
-    run(story)
+    run(scenario)

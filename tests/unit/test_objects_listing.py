@@ -1,4 +1,4 @@
-"""Listing over four nodes against an oracle: tombstones, undecided writes, drives that missed writes, pages, groups."""
+"""Compares listings with a model, under deletes, in-doubt writes, missed writes, paging and delimiters."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ DELIMITERS = ["", "/", "b", "/b"]
 
 
 def oracle(keys: set[str], prefix: str, delimiter: str) -> list[str]:
-    """All entries of a listing in order; groups end with the delimiter, twice said is once."""
+    """Returns the expected keys and common prefixes in order."""
     found = []
     for key in sorted(keys, key=str.encode):
         if not key.startswith(prefix):
@@ -49,7 +49,7 @@ def oracle(keys: set[str], prefix: str, delimiter: str) -> list[str]:
 async def listed(
     world: ClusterWorld, at: int, prefix: str, delimiter: str, limit: int
 ) -> list[str]:
-    """The whole listing, page by page, each page at the next node."""
+    """Returns the whole listing, requesting each page from the next node."""
     after, found = "", []
     for page_number in range(200):
         nodes = [n for n in range(1, 5) if world.node(n).life.alive]
@@ -80,7 +80,7 @@ async def check(world: ClusterWorld, keys: set[str], rng: random.Random) -> None
 
 
 async def put_judged(world: ClusterWorld, key: str, there: bool) -> None:
-    """A write that reads first, so that no drive refuses it for its base."""
+    """Writes conditionally. Such a write reads first, so no drive refuses it for a wrong base."""
     conditions = Conditions(if_match=("*",)) if there else Conditions(if_none_match=("*",))
     body = BytesBody(b"unknown")
     await world.on(
@@ -90,8 +90,8 @@ async def put_judged(world: ClusterWorld, key: str, there: bool) -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_listings_agree_with_what_is_there(seed: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_listings_match_the_model(seed: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         rng = random.Random(seed)
         await world.bucket()
         keys: set[str] = set()
@@ -114,11 +114,11 @@ def test_listings_agree_with_what_is_there(seed: int) -> None:
         await world.notice()
         await change(10)
         await check(world, keys, rng)
-        await world.power_on(dark)  # with what it missed
+        await world.power_on(dark)  # its drives are stale
         await check(world, keys, rng)
         await change(5)
-        # Writes that reached some drives, and whose answers nobody heard.
-        disks = [disk for disks in world.disks.values() for disk in disks]
+        # Writes that reach some drives and whose responses are all lost.
+        disks = world.all_disks()
         for _ in range(3):
             key, reached = rng.choice(NAMES), rng.choice([1, 4, 7, 8, 9, 12])
             chosen = rng.sample(disks, reached)
@@ -132,7 +132,7 @@ def test_listings_agree_with_what_is_there(seed: int) -> None:
             world.lose = lambda sender, target, what: False
             for disk in disks:
                 disk.refuse = lambda op: None
-            # Fewer than eight shards: it can only be taken back; with eight or more it goes forward.
+            # A write with fewer than eight shards is rolled back; one with more is rolled forward.
             if reached >= 8:
                 keys.add(key)
             await check(world, keys, rng)
@@ -140,11 +140,11 @@ def test_listings_agree_with_what_is_there(seed: int) -> None:
         await check(world, keys, rng)
         await asyncio.sleep(1)
 
-    simulate(story, seed=seed)
+    simulate(scenario, seed=seed)
 
 
-def test_a_group_whose_living_keys_lie_behind_a_thousand_deleted_ones() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_common_prefix_is_found_behind_many_tombstones() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for start in range(0, 60, 20):
             await asyncio.gather(
@@ -162,4 +162,4 @@ def test_a_group_whose_living_keys_lie_behind_a_thousand_deleted_ones() -> None:
         for limit in (1, 2, 1000):
             assert await listed(world, 0, "", "/", limit) == ["h"]
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""Object lock: what is held or retained cannot be deleted, at whatever node and whatever else goes on."""
+"""Tests that Object Lock protects versions on every node and against concurrent requests."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ async def protection(world: ClusterWorld, version: str = "") -> Protection:
 
 @pytest.mark.parametrize("newer", [False, True])
 def test_a_held_version_stays_until_the_hold_is_lifted(newer: bool) -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await locked_bucket(world)
         version = await put(world, "k", b"kept")
         if newer:
@@ -70,11 +70,11 @@ def test_a_held_version_stays_until_the_hold_is_lifted(newer: bool) -> None:
         with pytest.raises(NoSuchVersion):
             await hold(world, version)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_retention_that_a_version_brings_or_gets_from_its_bucket() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_explicit_and_default_retention() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await locked_bucket(world, "GOVERNANCE 2 Days")
         now_ns = int(world.clock.now() * 1e9)
         by_default = await put(world, "k", b"1")
@@ -104,10 +104,10 @@ def test_a_retention_that_a_version_brings_or_gets_from_its_bucket() -> None:
         await delete(world, "k", record.version_id)
         assert await versions(world) == []
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_what_may_become_of_a_retention() -> None:
+def test_allowed_retention_changes() -> None:
     now, later, latest = 100, 200, 300
     held = Protection(mode=Mode.COMPLIANCE, until_ns=later)
     assert held.retained(Mode.COMPLIANCE, latest, now, bypass=False).until_ns == latest
@@ -127,14 +127,14 @@ def test_what_may_become_of_a_retention() -> None:
 
 
 @pytest.mark.parametrize("where", ["current", "older", "becoming older", "becoming current"])
-def test_a_hold_and_a_delete_at_the_same_time_have_one_winner(where: str) -> None:
-    """Whatever the moment: either the hold is refused, or the version is there for good."""
+def test_concurrent_hold_and_delete_have_one_winner(where: str) -> None:
+    """Either the hold is refused or the version survives."""
     outcomes = set()
-    # The delete of the newer one goes first, and the other stands in line behind it.
+    # The delete of the newer version runs first, and the other delete queues behind it.
     held_at = 400 if where == "becoming current" else 20
     for moment in range(0, 2 * held_at + 4, held_at // 10):
 
-        async def story(world: ClusterWorld, moment: int = moment) -> None:
+        async def scenario(world: ClusterWorld, moment: int = moment) -> None:
             await locked_bucket(world)
             version = await put(world, "k", b"held", at=1)
             newer = (
@@ -151,7 +151,7 @@ def test_a_hold_and_a_delete_at_the_same_time_have_one_winner(where: str) -> Non
 
             others = []
             if where == "becoming older":
-                # The first delete is ahead of it, not at the same moment.
+                # Start it after the delete.
                 others.append(after(moment // 2 + 1, put(world, "k", b"newer", at=4)))
             if where == "becoming current":
                 others.append(after(moment // 2, delete(world, "k", newer, at=4)))
@@ -168,5 +168,5 @@ def test_a_hold_and_a_delete_at_the_same_time_have_one_winner(where: str) -> Non
                     await delete(world, "k", version, at=1)
             outcomes.add((was_held, was_deleted))
 
-        simulate(story)
+        simulate(scenario)
     assert {(True, False), (False, True)} <= outcomes

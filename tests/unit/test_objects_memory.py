@@ -1,6 +1,6 @@
-"""What an operation used is freed when it ends, not when the garbage collector comes by.
+"""Tests that operations free their memory without the garbage collector.
 
-It comes seldom, pages and shards are large, and each of its walks stops the node.
+Collections are rare and pause the node, and listing pages and shards are large.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from node.shards.streams import Frames, ShardStream
 from tests.fakes.cluster_world import ClusterWorld
 from tests.fakes.virtual_time import run_virtual
 
-Story = Callable[[ClusterWorld, str], Coroutine[Any, Any, Any]]
+Scenario = Callable[[ClusterWorld, str], Coroutine[Any, Any, Any]]
 
 
 async def put_small(world: ClusterWorld, key: str) -> None:
@@ -51,21 +51,21 @@ async def take_census(world: ClusterWorld, _key: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "story", [put_small, put_large, get_small, get_large, list_keys, take_census, delete]
+    "scenario", [put_small, put_large, get_small, get_large, list_keys, take_census, delete]
 )
-def test_an_operation_leaves_nothing_to_the_garbage_collector(story: Story) -> None:
+def test_an_operation_leaves_nothing_to_the_garbage_collector(scenario: Scenario) -> None:
     async def run() -> None:
         async with ClusterWorld() as world:
             await world.bucket()
             await put_small(world, "small")
             await world.put("large", bytes(9 * MIB))
-            await story(world, "first")
+            await scenario(world, "first")
             await world.clock.sleep(5)
             gc.collect()
             gc.disable()
             gc.set_debug(gc.DEBUG_SAVEALL)
             for number in range(10):
-                await story(world, f"key{number}")
+                await scenario(world, f"key{number}")
             gc.collect()
 
     try:
@@ -78,8 +78,8 @@ def test_an_operation_leaves_nothing_to_the_garbage_collector(story: Story) -> N
     assert left.total() < 10, left
 
 
-async def test_a_stream_that_is_closed_while_it_waits_lets_go_of_what_it_holds() -> None:
-    """As for every client who turns out to be slow, or leaves."""
+async def test_closing_a_waiting_stream_frees_its_buffers() -> None:
+    """This happens whenever a client is slow or disconnects."""
     waits, ended = asyncio.Event(), asyncio.Event()
     held = []
 
@@ -87,7 +87,7 @@ async def test_a_stream_that_is_closed_while_it_waits_lets_go_of_what_it_holds()
         message = memoryview(bytearray(MIB))
         held.append(weakref.ref(message))
         try:
-            bound = asyncio.timeout(60)  # which knows its task
+            bound = asyncio.timeout(60)  # refers to its task
             async with bound:
                 waits.set()
                 await asyncio.Event().wait()

@@ -1,4 +1,4 @@
-"""Pools that come and go while requests run: keys are found wherever they lie, and end up where they belong."""
+"""Tests that keys stay readable during a rebalance between pools and end up in their owning erasure set."""
 
 from __future__ import annotations
 
@@ -18,10 +18,9 @@ from node.protocol import record as records
 from node.protocol.record import Kind
 from node.shards.bodies import BytesBody
 from node.storage_engine.catalog import rows
-from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
+from tests.fakes.cluster_world import ClusterWorld, Dark, content, simulate
 from tests.sim.history import Kind as Did
 from tests.sim.history import Operation, Outcome, linearizable
-from tests.unit.test_objects_everyday import content
 from tests.unit.test_objects_faults import rot_inline
 from tests.unit.test_objects_versions import delete, get, put, versioned, versions
 
@@ -31,7 +30,7 @@ COUNT = 12
 
 
 async def fill(world: ClusterWorld) -> dict[str, bytes]:
-    """A bucket with keys of every kind; most homes change when the second pool gets all the weight."""
+    """Creates a bucket with small, large, empty and deleted keys. Returns the live keys' data."""
     await world.bucket()
     data = {f"k{n}": content(LARGE if n % 4 == 0 else SMALL, n) for n in range(COUNT)}
     data["empty"] = b""
@@ -50,7 +49,7 @@ async def check(world: ClusterWorld, data: dict[str, bytes]) -> None:
 
 
 async def move(world: ClusterWorld, bound_s: float = 900.0) -> None:
-    """Turns of the moving job on every node until keys have one home again."""
+    """Runs the rebalancer on every node until the rebalance has finished."""
     async with asyncio.timeout(bound_s):
         while world.former_weights is not None:
             for node in world.up():
@@ -61,7 +60,7 @@ async def move(world: ClusterWorld, bound_s: float = 900.0) -> None:
 
 
 def live_keys(world: ClusterWorld, pool: int) -> set[str]:
-    """Keys of user buckets whose newest version on some drive of the pool is an object."""
+    """Returns the keys whose newest version is an object on some drive of the pool."""
     found = set()
     for erasure_set in world.topology(world.names[0]).sets:
         if erasure_set.pool != pool:
@@ -78,7 +77,7 @@ def live_keys(world: ClusterWorld, pool: int) -> set[str]:
 
 
 def test_a_new_pool_takes_its_share_while_the_cluster_is_used() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         data = await fill(world)
         world.place(1, 1)
         await check(world, data)
@@ -89,7 +88,7 @@ def test_a_new_pool_takes_its_share_while_the_cluster_is_used() -> None:
             await world.put(key, data[key], at=3)
         await world.delete("k2", at=2)
         del data["k2"]
-        for key in data:  # wherever it lies, what is said of it can be changed
+        for key in data:  # metadata can be changed in either pool
             await world.on(
                 2,
                 lambda o, d, key=key: o.revise(
@@ -107,11 +106,11 @@ def test_a_new_pool_takes_its_share_while_the_cluster_is_used() -> None:
             objects=len(data), size_bytes=sum(map(len, data.values()))
         )
 
-    simulate(story, **SHAPE)
+    simulate(scenario, **SHAPE)
 
 
 def test_older_versions_move_with_their_keys() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await versioned(world)
         keys = [f"k{n}" for n in range(8)]
@@ -122,18 +121,18 @@ def test_older_versions_move_with_their_keys() -> None:
         for key in keys:
             await world.put(key, b"newer")
         world.place(1, 1)
-        for key in keys[:3]:  # the older one becomes the current one before it has moved
+        for key in keys[:3]:  # the older version becomes current before it is relocated
             await delete(world, key, (await versions(world, prefix=key))[0].version_id)
             assert await world.get(key) == await get(world, key, older[key])
         await move(world)
         for n, key in enumerate(keys):
             assert await get(world, key, older[key]) == content(LARGE if n % 3 else SMALL, n)
 
-    simulate(story, **SHAPE)
+    simulate(scenario, **SHAPE)
 
 
-def test_a_drained_pool_is_empty_and_may_go_dark() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_drained_pool_is_empty() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         data = await fill(world)
         world.place(0, 1)
         await move(world)
@@ -141,11 +140,11 @@ def test_a_drained_pool_is_empty_and_may_go_dark() -> None:
         await check(world, data)
         await world.on(3, lambda o, d: o.create_bucket("later", "root", deadline=d))
 
-    simulate(story, **SHAPE)
+    simulate(scenario, **SHAPE)
 
 
-def test_a_node_that_has_not_heard_of_the_change_refuses_rather_than_errs() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_node_with_stale_placement_refuses_relocated_keys() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         data = await fill(world)
         world.place(0, 1, only=(1, 3, 4))
         only_new = Conditions(if_none_match=("*",))
@@ -168,11 +167,11 @@ def test_a_node_that_has_not_heard_of_the_change_refuses_rather_than_errs() -> N
                 ),
             )
 
-    simulate(story, **SHAPE)
+    simulate(scenario, **SHAPE)
 
 
 def test_an_upload_that_began_before_the_change_completes_after_it() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         parts = [content(5 * MIB, 1), content(5 * MIB, 2), content(SMALL, 3)]
         upload = await world.on(
@@ -204,12 +203,12 @@ def test_an_upload_that_began_before_the_change_completes_after_it() -> None:
         await move(world)
         assert await world.get("big", at=4) == b"".join(parts)
 
-    simulate(story, **SHAPE)
+    simulate(scenario, **SHAPE)
 
 
 @pytest.mark.parametrize("moved_first", [False, True])
 def test_an_upload_whose_small_part_is_moved_can_be_completed(moved_first: bool) -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         data = content(SMALL)
         upload = await world.on(
@@ -224,11 +223,11 @@ def test_an_upload_whose_small_part_is_moved_can_be_completed(moved_first: bool)
         await world.on(3, lambda o, d: o.complete_upload(*names, parts, checksums={}, deadline=d))
         assert await world.get("k", at=4) == data
 
-    simulate(story, **SHAPE)
+    simulate(scenario, **SHAPE)
 
 
-def test_a_power_off_in_the_middle_of_the_moving_loses_nothing() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_power_off_during_rebalance_loses_nothing() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         data = await fill(world)
         world.place(1, 3)
         rebalancer = world.node(1)
@@ -243,15 +242,15 @@ def test_a_power_off_in_the_middle_of_the_moving_loses_nothing() -> None:
         await check(world, data)
         assert not live_keys(world, 0) & live_keys(world, 1)
 
-    simulate(story, **SHAPE)
+    simulate(scenario, **SHAPE)
 
 
-def test_a_delete_is_not_undone_by_the_copy_that_lay_elsewhere() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_previous_copy_does_not_undo_a_delete() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await fill(world)
         world.place(0, 1)
         await world.delete("k1")
-        for _ in range(8):  # what collects tombstones must leave this one
+        for _ in range(8):  # the collector must keep this tombstone
             for node in world.up():
                 await world.spawn(node.life, node.engine.collector.run_once())
             await asyncio.sleep(40.0)
@@ -261,11 +260,11 @@ def test_a_delete_is_not_undone_by_the_copy_that_lay_elsewhere() -> None:
         await move(world)
         assert "k1" not in await world.keys()
 
-    simulate(story, **SHAPE)
+    simulate(scenario, **SHAPE)
 
 
-def test_nothing_ends_while_a_node_is_away() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_rebalance_does_not_finish_while_a_node_is_offline() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         data = await fill(world)
         world.place(1, 1)
         world.power_off(4)
@@ -273,17 +272,17 @@ def test_nothing_ends_while_a_node_is_away() -> None:
         with pytest.raises(TimeoutError):
             await move(world, 400.0)
         assert world.former_weights is not None
-        with pytest.raises(Unavailable):  # two nodes of two drives: one alone takes no write
+        with pytest.raises(Unavailable):  # one node of a two-node pool has no write quorum
             await world.put("k0", b"x")
         await world.power_on(4)
         await move(world)
         await check(world, data)
 
-    simulate(story, **SHAPE)
+    simulate(scenario, **SHAPE)
 
 
 class Clients:
-    """Requests to a few keys from several clients at once, and what they were told."""
+    """Concurrent clients that record the history of their requests to a few keys."""
 
     def __init__(self, world: ClusterWorld, seed: int) -> None:
         self.world = world
@@ -341,10 +340,10 @@ class Clients:
 @pytest.mark.parametrize(
     "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(2, 24))]
 )
-def test_what_clients_were_told_has_one_order_through_a_change(seed: int) -> None:
-    """Nodes hear of it one after the other, and one loses power in the middle."""
+def test_history_is_linearizable_during_rebalance(seed: int) -> None:
+    """The nodes learn of the placement at different times, and one loses power meanwhile."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         clients = Clients(world, seed)
         running = [asyncio.ensure_future(clients.run(f"c{n}")) for n in range(5)]
@@ -377,24 +376,24 @@ def test_what_clients_were_told_has_one_order_through_a_change(seed: int) -> Non
             assert verdict.fine, "\n".join(verdict.story)
         assert len(clients.history) > 100
 
-    simulate(story, seed=seed, **SHAPE)
+    simulate(scenario, seed=seed, **SHAPE)
 
 
-def test_before_the_first_placement_is_stored_heartbeats_say_nothing_impossible() -> None:
-    """A pool has joined, the drives do not have it yet, and no placement was ever changed."""
+def test_published_revisions_are_valid_before_placement_is_stored() -> None:
+    """A pool has joined, but the drives have not stored it and the placement has never changed."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         rebalancer = world.node(1).engine.rebalancer
         world.node(1).bootstrap.is_stored = False
         assert min(rebalancer.publish().values()) == 0
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_one_key_whose_former_copy_cannot_be_cleared_holds_up_no_other(
+def test_stuck_key_blocks_no_other_relocation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await fill(world)
         monkeypatch.setattr(rebalance, "MAX_PENDING_MOVE_DELETES", 3)
         monkeypatch.setattr(rebalance, "REDUNDANCY_SCAN_PAGE", 2)
@@ -411,16 +410,14 @@ def test_one_key_whose_former_copy_cannot_be_cleared_holds_up_no_other(
             await move(world, 40 * MOVE_GRACE_S)
         assert live_keys(world, 0) == {"k3"}
 
-    simulate(story, **SHAPE)
+    simulate(scenario, **SHAPE)
 
 
 @pytest.mark.parametrize(
     ("size", "overwritten"), [(SMALL, False), (LARGE, False), (LARGE, True)], ids=str
 )
-def test_a_former_copy_stays_while_the_new_one_fails_its_checksums(
-    size: int, overwritten: bool
-) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_previous_copy_is_kept_while_the_new_one_is_corrupt(size: int, overwritten: bool) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         if overwritten:
             await versioned(world)
@@ -443,4 +440,4 @@ def test_a_former_copy_stays_while_the_new_one_fails_its_checksums(
         problems = [node.engine.rebalancer.status.problem for node in world.up()]
         assert any("bucket/k: 0 of its new shards are verified" in text for text in problems)
 
-    simulate(story, **SHAPE)
+    simulate(scenario, **SHAPE)

@@ -1,4 +1,4 @@
-"""Requests that meet: two coordinators on a key, the end of a bucket, the end of an upload, readers of what changes."""
+"""Tests of concurrent requests to the same key, bucket or multipart upload."""
 
 from __future__ import annotations
 
@@ -24,12 +24,11 @@ from node.limits import BUCKET_CACHE_S, MIB, OFFLINE_AFTER_S
 from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObject
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import ClusterWorld, Dark, simulate
-from tests.unit.test_objects_everyday import content
+from tests.fakes.cluster_world import ClusterWorld, Dark, content, simulate
 
 
 async def outcome(work: Coroutine[Any, Any, Any]) -> Any:
-    """What a request gave: its result, or the error it ended with."""
+    """Returns the request's result or its error."""
     try:
         return await work
     except HoldfastError as error:
@@ -53,10 +52,12 @@ async def put(
     return record.etag
 
 
-def test_settings_of_a_bucket_are_in_force_everywhere_when_the_answer_is_there() -> None:
-    """Also where a node read them as they changed; one that cannot hear of it goes by its memory until it ages."""
+def test_bucket_settings_apply_everywhere_before_the_response() -> None:
+    """This includes a node that was reading them during the change. A partitioned node waits for its cache to
+    expire.
+    """
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
 
         async def seen(at: int) -> str:
@@ -95,11 +96,11 @@ def test_settings_of_a_bucket_are_in_force_everywhere_when_the_answer_is_there()
         await asyncio.sleep(BUCKET_CACHE_S)
         assert await seen(2) == "open"
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_lost_word_of_new_settings_is_said_again() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_lost_bucket_change_notification_is_resent() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for at in (2, 3):
             await world.on(at, lambda o, d: o.known_bucket("bucket", deadline=d))
@@ -121,11 +122,11 @@ def test_a_lost_word_of_new_settings_is_said_again() -> None:
             assert info.settings == {"policy": "new"}
         assert lost
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_settings_change_while_a_node_is_dark_and_it_knows_them_when_it_is_back() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_offline_node_learns_new_settings_on_return() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         world.power_off(2)
         began = world.clock.monotonic()
@@ -140,11 +141,11 @@ def test_settings_change_while_a_node_is_dark_and_it_knows_them_when_it_is_back(
         info = await world.on(2, lambda o, d: o.known_bucket("bucket", deadline=d))
         assert info.settings == {"policy": "new"}
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_bucket_that_was_deleted_is_gone_at_every_node_when_the_answer_is_there() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_deleted_bucket_is_gone_everywhere_before_the_response() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for at in (1, 2, 3, 4):
             await world.on(at, lambda o, d: o.list_objects("bucket", deadline=d))
@@ -160,12 +161,12 @@ def test_a_bucket_that_was_deleted_is_gone_at_every_node_when_the_answer_is_ther
             info = await world.on(at, lambda o, d: o.known_bucket("bucket", deadline=d))
             assert info.settings == {"policy": "p"}
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_writers_on_one_key_end_with_one_of_their_values_everywhere(seed: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_concurrent_writers_converge_on_one_value(seed: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         rng = random.Random(seed)
 
@@ -183,12 +184,12 @@ def test_writers_on_one_key_end_with_one_of_their_values_everywhere(seed: int) -
         assert {await world.get("k", at=node) for node in (1, 2, 3, 4)} == seen
         assert not (await world.census()).short
 
-    simulate(story, seed=seed)
+    simulate(scenario, seed=seed)
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_only_one_creates(seed: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_only_one_conditional_create_succeeds(seed: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         rng = random.Random(seed)
         create = Conditions(if_none_match=("*",))
@@ -203,11 +204,11 @@ def test_only_one_creates(seed: int) -> None:
         assert all(isinstance(r, str | PreconditionFailed | Unavailable) for r in results)
         assert await world.get("k", at=3) == b"%d" % winners[0]
 
-    simulate(story, seed=seed)
+    simulate(scenario, seed=seed)
 
 
-def test_counting_by_compare_and_swap_loses_no_step() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_compare_and_swap_loses_no_increment() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await put(world, 1, b"0")
         done = 0
@@ -229,13 +230,13 @@ def test_counting_by_compare_and_swap_loses_no_step() -> None:
         assert done >= 6
         assert int(await world.get("k", at=2)) == done
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_settings_that_many_change_at_once_are_all_there() -> None:
-    """Five changes at each of four nodes: none is lost, none is refused."""
+def test_concurrent_settings_changes_all_apply() -> None:
+    """Each of four nodes makes five changes."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
 
         async def change(at: int, name: str) -> None:
@@ -249,14 +250,14 @@ def test_settings_that_many_change_at_once_are_all_there() -> None:
         info = await world.on(2, lambda o, d: o.head_bucket("bucket", deadline=d))
         assert info.settings == dict.fromkeys((name for _, name in names), "on")
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("delay_ms", range(0, 40, 2))
 def test_delete_bucket_against_put(delay_ms: int) -> None:
-    """Never is a write acknowledged into a bucket whose deletion was acknowledged."""
+    """A PUT and the deletion of its bucket are never both acknowledged."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("warm", b"up", at=1)
         await world.delete("warm", at=1)
@@ -279,7 +280,7 @@ def test_delete_bucket_against_put(delay_ms: int) -> None:
                 await world.on(2, lambda o, d: o.head_bucket("bucket", deadline=d))
         else:
             assert isinstance(written, ClientError | Unavailable)
-        # Whatever came of it: the key is not stuck, and the name can be used.
+        # Whatever the outcome, the key and the bucket name remain usable.
         await asyncio.sleep(15)
         if deleted is None:
             await world.bucket(at=2)
@@ -291,19 +292,19 @@ def test_delete_bucket_against_put(delay_ms: int) -> None:
         await world.delete("k", at=2)
         await world.on(1, lambda o, d: o.delete_bucket("bucket", deadline=d))
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_half_of_the_drives_closed_the_bucket_before_the_write_came() -> None:
-    """The write has k shards but can never have W: it is settled as dead, and its key answers again."""
+def test_put_succeeds_after_half_of_the_drives_fenced_the_bucket() -> None:
+    """The first attempt gets k shards but can never reach a write quorum, so it is rolled back."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         from node.protocol import drive_ops as verbs
 
         await world.bucket()
         await world.put("k", b"old")
         info = await world.on(1, lambda o, d: o.head_bucket("bucket", deadline=d))
-        disks = [disk for disks in world.disks.values() for disk in disks]
+        disks = world.all_disks()
         for node in world.up():
             for drive in node.drives:
                 if drive.disk in disks[8:]:
@@ -311,19 +312,19 @@ def test_half_of_the_drives_closed_the_bucket_before_the_write_came() -> None:
                         drive.disk.drive_id
                         + verbs.encode(verbs.BucketFence("bucket", info.generation))
                     )
-        # What came before the bucket was opened again can never have W; then the write gets through.
+        # The retry succeeds after the bucket is reopened.
         await world.put("k", content(3_000))
         for node in (1, 2, 3, 4):
             assert await world.get("k", at=node) == content(3_000)
         assert await world.keys(at=3) == ["k"]
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_write_that_half_of_the_drives_closed_out_is_settled_as_dead() -> None:
-    """It has k shards and will never have W: not even by sending it on."""
+def test_write_fenced_by_half_of_the_drives_is_rolled_back() -> None:
+    """The write has k shards, but not even rolling it forward can reach a write quorum."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         from node.protocol import drive_ops as verbs
 
         await world.bucket()
@@ -351,15 +352,15 @@ def test_a_write_that_half_of_the_drives_closed_out_is_settled_as_dead() -> None
             assert await world.get("k", at=node) == b"old"
         assert await world.keys(at=3) == ["k"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("delay_ms", range(0, 60, 4))
 def test_abort_against_complete(delay_ms: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Either the object is whole and stays, or it never was; nothing is left of the upload."""
+    """Either the object is intact or it never existed, and nothing remains of the upload."""
     monkeypatch.setattr("node.objects.multipart.MIN_PART_BYTES", 1000)
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         info = await world.on(
             1, lambda o, d: o.create_upload("bucket", "k", NewObject(), deadline=d)
@@ -406,16 +407,16 @@ def test_abort_against_complete(delay_ms: int, monkeypatch: pytest.MonkeyPatch) 
         uploads = await world.on(4, lambda o, d: o.list_uploads("bucket", deadline=d))
         assert uploads.uploads == ()
         if isinstance(await outcome(world.get("k", at=3)), NoSuchKey):
-            assert not any(disk.files for disks in world.disks.values() for disk in disks)
+            assert not any(disk.files for disk in world.all_disks())
         assert not (await world.census()).short
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_new_object_is_completed_twice_at_once() -> None:
-    """As by a client that repeats a request whose answer is late: it is told of one object both times."""
+def test_concurrent_completes_return_the_same_object() -> None:
+    """A client retries because the response is late. Both responses name the same object."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         info = await world.on(
             1, lambda o, d: o.create_upload("bucket", "k", NewObject(), deadline=d)
@@ -444,12 +445,12 @@ def test_a_new_object_is_completed_twice_at_once() -> None:
         first, second = await asyncio.gather(complete(1), complete(2))
         assert first.epoch == second.epoch
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_readers_of_a_key_that_changes_see_whole_values_in_order(seed: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_readers_see_whole_values_in_order(seed: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await put(world, 1, b"\0" * 2_000)
         newest = 0
@@ -474,13 +475,13 @@ def test_readers_of_a_key_that_changes_see_whole_values_in_order(seed: int) -> N
 
         await asyncio.gather(write(), *(read(at) for at in (1, 2, 3, 4)))
 
-    simulate(story, seed=seed)
+    simulate(scenario, seed=seed)
 
 
-def test_a_lock_holder_that_fell_silent_is_passed() -> None:
-    """It holds the lock when it freezes. By the time its commit comes others have written, so it writes anew."""
+def test_frozen_lock_holder_is_overtaken() -> None:
+    """The holder freezes with the lock. Others write before its commit arrives, so it has to write again."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await put(world, 2, b"first")
         frozen, silent = world.names[1], False
@@ -494,7 +495,7 @@ def test_a_lock_holder_that_fell_silent_is_passed() -> None:
         slow = asyncio.ensure_future(outcome(put(world, 2, b"frozen")))
         await asyncio.sleep(0.05)
         assert silent and not slow.done()
-        for _ in range(10):  # its locks end with their lease
+        for _ in range(10):  # until its lease expires
             written = await outcome(put(world, 3, b"others"))
             if isinstance(written, str):
                 break
@@ -505,11 +506,11 @@ def test_a_lock_holder_that_fell_silent_is_passed() -> None:
         for node in (1, 2, 3, 4):
             assert await world.get("k", at=node) == b"frozen"
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_reader_finishes_what_is_overwritten_under_it() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_download_survives_overwrite_and_delete() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         data = content(12 * MIB)
         await world.put("k", data)
@@ -528,6 +529,6 @@ def test_a_reader_finishes_what_is_overwritten_under_it() -> None:
 
         assert await world.on(2, read) == data
         await world.repair()
-        assert not any(disk.files for disks in world.disks.values() for disk in disks)
+        assert not any(disk.files for disk in world.all_disks())
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""Repair as an operator sees it: the census, its proof, priority, pause."""
+"""Tests of the repair queue, the redundancy scan, the completion check, priorities and pausing."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ from node.limits import MIB
 from node.protocol import drive_ops
 from node.repair.key_repair import RepairResult
 from node.repair.redundancy_scan import RedundancyReport
-from tests.fakes.cluster_world import ClusterWorld, simulate
-from tests.unit.test_objects_everyday import content
+from tests.fakes.cluster_world import ClusterWorld, content, simulate
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
 
@@ -33,7 +32,7 @@ async def background_census(world: ClusterWorld, number: int = 1) -> RedundancyR
 
 
 def lose_row(world: ClusterWorld, slot: int, key: bytes) -> None:
-    """A drive that forgot a key altogether, as after a lying sync."""
+    """Deletes a key's row, as on a drive that ignored a sync."""
     from node.storage_engine.catalog import rows
 
     disk = world.disk(slot)
@@ -41,17 +40,15 @@ def lose_row(world: ClusterWorld, slot: int, key: bytes) -> None:
     disk.engine.flush()
 
 
-# ---- the queue --------------------------------------------------------------------------------------------
-def test_what_a_node_missed_in_a_long_absence_is_brought_by_one_of_the_others() -> None:
-    async def story(world: ClusterWorld) -> None:
+# ---- repair queue ----
+def test_each_missed_write_is_repaired_by_one_node() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         world.power_off(4)
         await world.notice()
         for number in range(12):
             await world.put(f"k{number}", content(SMALL), at=1 + number % 3)
-        await asyncio.sleep(
-            120
-        )  # each of them would have had its turn, if there had been something to do
+        await asyncio.sleep(120)  # every node's grace period has passed
         await world.power_on(4)
         await asyncio.sleep(3)
         repairs = [world.node(number).engine.repairs for number in (1, 2, 3)]
@@ -60,12 +57,12 @@ def test_what_a_node_missed_in_a_long_absence_is_brought_by_one_of_the_others() 
         await world.repair()
         assert not (await world.census()).short
 
-    simulate(story)
+    simulate(scenario)
 
 
-# ---- the census ------------------------------------------------------------------------------------------
-def test_a_census_counts_objects_by_shards_per_set() -> None:
-    async def story(world: ClusterWorld) -> None:
+# ---- redundancy scan ----
+def test_redundancy_scan_counts_objects_by_shards() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("small", content(SMALL))
         await world.put("large", content(LARGE))
@@ -77,17 +74,17 @@ def test_a_census_counts_objects_by_shards_per_set() -> None:
         assert found.tombstones == 1 and not found.tombstones_short
         for slot in range(9):
             lose_row(world, slot, b"bucket\0small")
-        world.disk(15).files.clear()  # the large object's shard there
+        world.disk(15).files.clear()  # the large object's shard
         lose_row(world, 3, b"bucket\0gone")
         found = (await background_census(world)).sets[0]
         assert found.by_shards[7] == 1 and found.by_shards[15] == 1 and found.unreadable == 1
         assert found.tombstones_short == 1 and not found.whole
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_dark_node_is_never_counted_as_whole() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_offline_node_is_never_reported_healthy() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(SMALL))
         await world.repair()
@@ -108,11 +105,11 @@ def test_a_dark_node_is_never_counted_as_whole() -> None:
         done = await at(world, 1, taker.run_once(world.clock.monotonic() + 60))
         assert done is not None and not taker.problem, "it goes on where it was"
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_what_is_being_written_is_not_called_short() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_write_in_progress_is_not_reported_degraded() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for number in range(5):
             await world.put(f"k{number}", content(SMALL))
@@ -123,19 +120,19 @@ def test_what_is_being_written_is_not_called_short() -> None:
             return slow and target == world.names[3] and what == "COMMIT"
 
         world.lose = lose
-        await world.put("k1", content(SMALL, 2))  # node 4 lacks it when the walk comes by
+        await world.put("k1", content(SMALL, 2))  # node 4 is missing it during the scan
         slow = False
         await asyncio.sleep(1.0)
         taking = asyncio.ensure_future(background_census(world))
         await world.put("k1", content(SMALL, 3))
         assert (await taking).whole
 
-    simulate(story)
+    simulate(scenario)
 
 
-# ---- proof ------------------------------------------------------------------------------------------------
+# ---- completion check ----
 async def prove(world: ClusterWorld, turns: int) -> RedundancyReport | None:
-    """Turns of repair and proof on every node; -> the last census of the first one."""
+    """Runs repair and the completion check on every node. Returns node 1's last redundancy report."""
     for _ in range(turns):
         for node in world.up():
             await world.spawn(node.life, node.engine.repairs.round())
@@ -145,8 +142,8 @@ async def prove(world: ClusterWorld, turns: int) -> RedundancyReport | None:
     return world.node(1).engine.census.last
 
 
-def test_repair_ends_with_a_census_and_only_the_first_living_node_takes_it() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_leader_runs_redundancy_scan_after_repair() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await prove(world, 2)
         assert world.node(1).engine.census.last is None, "nothing happened: nothing to prove"
@@ -159,41 +156,41 @@ def test_repair_ends_with_a_census_and_only_the_first_living_node_takes_it() -> 
         assert census is not None and census.whole and census.objects >= 1
         assert all(world.node(other).engine.census.last is None for other in (2, 3, 4))
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_what_a_census_finds_short_is_repaired_and_counted_again() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_degraded_objects_found_by_scan_are_repaired_and_rescanned() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("small", content(SMALL))
         await world.put("large", content(LARGE))
         await world.delete("small")
         await world.repair()
-        # No queue knows of any of these.
+        # No repair queue has these faults.
         lose_row(world, 2, b"bucket\0large")
         lose_row(world, 9, b"bucket\0small")
         world.disk(5).files.clear()
-        world.node(1).engine.repairs.status.repaired += 1  # something happened
+        world.node(1).engine.repairs.status.repaired += 1  # triggers the completion check
         census = await prove(world, 14)
         assert census is not None and census.whole, census
         assert (await world.census()).whole
         assert await world.get("large") == content(LARGE)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_the_price_of_a_look_at_a_long_queue_is_not_one_at_the_cluster_for_each_entry(
+def test_queue_check_does_not_query_membership_per_entry(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A node that was away for an hour has missed a million writes."""
+    """A node that was offline for an hour may have missed a million writes."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         world.power_off(4)
         await world.notice()
         for number in range(60):
             await world.put(f"k{number}", content(SMALL))
-        await asyncio.sleep(5)  # what a write missed is told to the drives a moment later
+        await asyncio.sleep(5)  # hints reach the drives after a delay
         engine = world.node(1).engine
         looks, before = [], engine.cluster.online_members
         monkeypatch.setattr(
@@ -203,14 +200,14 @@ def test_the_price_of_a_look_at_a_long_queue_is_not_one_at_the_cluster_for_each_
         assert engine.repairs.status.queue == 60
         assert len(looks) < 30
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_small_objects_are_repaired_together(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A few messages for many keys, and nobody is left behind for it: neither large ones nor tombstones."""
+def test_small_objects_are_repaired_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A batch needs few messages and does not skip large objects or tombstones."""
     keys = [f"k{number}" for number in range(64)]
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("gone", content(SMALL))
         await world.repair()
@@ -222,7 +219,7 @@ def test_small_objects_are_repaired_together(monkeypatch: pytest.MonkeyPatch) ->
         await world.put("large", content(LARGE))
         await world.delete("gone")
         await world.power_on(4)
-        await asyncio.sleep(60.0)  # every node's turn has come
+        await asyncio.sleep(60.0)  # every node's grace period has passed
         engine = world.node(1).engine
         sent, before = [], engine.cluster.run_ops
 
@@ -235,19 +232,19 @@ def test_small_objects_are_repaired_together(monkeypatch: pytest.MonkeyPatch) ->
         assert engine.repairs.status.repaired == len(keys) + 3
         assert len(sent) < 3 * len(keys)
         assert (await world.census()).whole
-        for node in (1, 2):  # the one that was away has to do
+        for node in (1, 2):  # reads now depend on the repaired node
             world.power_off(node)
             await world.notice()
             assert await world.get("k7", at=4) == content(SMALL)
             assert await world.get("large", at=4) == content(LARGE)
             await world.power_on(node)
 
-    simulate(story)
+    simulate(scenario)
 
 
 # ---- priority and pause -----------------------------------------------------------------------------------
 async def enqueue(world: ClusterWorld, key: str, missed: tuple[int, ...]) -> None:
-    """Says that these slots lack the object's newest version."""
+    """Queues a hint that the `missed` slots lack the key's newest version."""
     engine, name = world.node(1).engine, b"bucket\0" + key.encode()
     view, deadline = engine.cluster.views[0], world.clock.monotonic() + 9
     found = await at(world, 1, engine.data_path.repairer.look(view, name, deadline=deadline))
@@ -255,10 +252,10 @@ async def enqueue(world: ClusterWorld, key: str, missed: tuple[int, ...]) -> Non
     engine.cluster.notify_slots(view, range(8), entry, deadline=deadline)
 
 
-def test_what_cannot_be_repaired_keeps_nobody_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unrepairable_objects_block_no_other_repair(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "REPAIR_BATCH", 2)
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         lost = [f"lost{number}" for number in range(5)]
         for key in lost:
@@ -271,18 +268,18 @@ def test_what_cannot_be_repaired_keeps_nobody_waiting(monkeypatch: pytest.Monkey
         for key in lost:
             await enqueue(world, key, (0, 1, 2))
         await enqueue(world, "k", (15,))
-        await asyncio.sleep(60.0)  # every node's turn has come
+        await asyncio.sleep(60.0)  # every node's grace period has passed
         repairs = world.node(1).engine.repairs
         for _ in range(4):
             await at(world, 1, repairs.round())
             await asyncio.sleep(limits.REPAIR_INTERVAL_S)
         assert repairs.status.repaired == 1
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_the_smallest_margin_is_repaired_first() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_fewest_spare_shards_are_repaired_first() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         lost = {"one": 1, "six": 6, "three": 3, "two": 2}
         for key in lost:
@@ -290,7 +287,7 @@ def test_the_smallest_margin_is_repaired_first() -> None:
         await world.repair()
         for key, count in lost.items():
             await enqueue(world, key, tuple(range(15, 15 - count, -1)))
-        await asyncio.sleep(60.0)  # every node's turn has come
+        await asyncio.sleep(60.0)  # every node's grace period has passed
         repairs = world.node(1).engine.repairs
         work = await at(world, 1, repairs.due())
         assert [each.entry.key for each in work] == [
@@ -301,18 +298,18 @@ def test_the_smallest_margin_is_repaired_first() -> None:
         ]
         assert [each.margin for each in work] == [2, 5, 6, 7]
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_pause_stops_what_is_under_way() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_pause_stops_a_running_round() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         world.power_off(4)
         await world.notice()
         for number in range(12):
             await world.put(f"k{number}", content(LARGE))
         await world.power_on(4)
-        await asyncio.sleep(60.0)  # every node's turn has come
+        await asyncio.sleep(60.0)  # every node's grace period has passed
         repairs = world.node(1).engine.repairs
         brought, before = [], world.node(1).engine.data_path.repairer.repair
 
@@ -329,11 +326,11 @@ def test_a_pause_stops_what_is_under_way() -> None:
         await world.repair()
         assert (await world.census()).whole
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_pause_outlives_the_nodes_and_still_settles_what_is_undecided() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_pause_is_persistent_and_does_not_stop_the_resolver() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         world.power_off(4)
         await world.notice()
@@ -364,4 +361,4 @@ def test_a_pause_outlives_the_nodes_and_still_settles_what_is_undecided() -> Non
         await world.repair()
         assert (await world.census()).whole
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""A drive that was replaced: filled from the others, with what the lost one had promised."""
+"""Tests that a rebuild restores the shards and fences of a replaced drive."""
 
 from __future__ import annotations
 
@@ -13,9 +13,8 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
-from tests.fakes.cluster_world import ClusterWorld, simulate
+from tests.fakes.cluster_world import ClusterWorld, content, simulate
 from tests.fakes.memory_drive import Disk
-from tests.unit.test_objects_everyday import content
 from tests.unit.test_objects_faults import rot_file, rot_inline
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
@@ -46,8 +45,8 @@ def registers(disk: Disk) -> dict[bytes, bytes]:
     return {row[1:]: rows.decode_register(row, value).highest for row, value in found}
 
 
-def test_a_replaced_drive_gets_everything_back_while_the_cluster_is_written_to() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_replaced_drive_is_rebuilt_during_writes() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for number in range(6):
             await world.put(f"k{number}", content(LARGE if number % 3 == 0 else SMALL, number))
@@ -69,20 +68,20 @@ def test_a_replaced_drive_gets_everything_back_while_the_cluster_is_written_to()
         assert all(after[key] >= highest for key, highest in before.items()), (
             "no promise has fallen"
         )
-        # And it serves: without two other nodes everything is read with its shards.
+        # With two other nodes offline, reads need the rebuilt shards.
         world.power_off(1)
         world.power_off(2)
         await world.notice()
         assert await world.get("k0", at=NODE) == content(LARGE, 0)
         assert await world.get("k1", at=NODE) == content(SMALL, 99)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_write_that_the_lost_drive_had_taken_is_not_completed_behind_the_new_one() -> None:
-    """The model's shortest counterexample: the lost vote and a late commit make a quorum that is none."""
+def test_commit_from_before_the_replacement_is_refused() -> None:
+    """This is the model's shortest counterexample: the lost vote and a late commit would form a false quorum."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(SMALL, 1))
         await world.repair()
@@ -110,14 +109,14 @@ def test_a_write_that_the_lost_drive_had_taken_is_not_completed_behind_the_new_o
                 )
                 assert reply == DriveFault.OLD_VIEW
         assert await world.get("k") == content(SMALL, 1)
-        await world.put("k", content(SMALL, 2))  # who knows the new view writes as ever
+        await world.put("k", content(SMALL, 2))  # writes in the new view succeed
         assert await world.get("k", at=3) == content(SMALL, 2)
 
-    simulate(story)
+    simulate(scenario)
 
 
 async def refused(gate: DriveGate, drive_id: bytes, key: bytes, record: bytes) -> str:
-    """What a drive says to a commit that was sent before the replacement."""
+    """Returns a drive's fault for a commit that was sent before the replacement."""
     deadline = asyncio.get_running_loop().time() + 9
     reply = drive_ops.decode_reply(
         await gate.call(drive_id, drive_ops.Commit(key, record, b"s", 0), deadline=deadline)
@@ -126,8 +125,8 @@ async def refused(gate: DriveGate, drive_id: bytes, key: bytes, record: bytes) -
     return reply.fault
 
 
-def test_promises_for_keys_that_nobody_holds_are_rebuilt() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_fences_without_objects_are_rebuilt() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         node = world.node(1)
         view = node.engine.cluster.views[0]
@@ -153,11 +152,11 @@ def test_promises_for_keys_that_nobody_holds_are_rebuilt() -> None:
         assert registers(fresh)[b"bucket\0never"] == highest
         assert world.node(NODE).drives[DRIVE].catalog.generations == {b"dropped": 3}
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_filling_waits_for_w_others_and_for_every_living_node_to_know() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_rebuild_waits_for_write_quorum_and_for_the_new_view() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(SMALL))
         await world.repair()
@@ -183,11 +182,11 @@ def test_filling_waits_for_w_others_and_for_every_living_node_to_know() -> None:
         await fill(world, 2)
         assert not filling(world)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_one_key_that_cannot_be_brought_holds_up_no_other_and_is_tried_again() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_failing_key_blocks_no_other_and_is_retried() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for number in range(5):
             await world.put(f"k{number}", content(SMALL, number))
@@ -208,16 +207,14 @@ def test_one_key_that_cannot_be_brought_holds_up_no_other_and_is_tried_again() -
         assert not filling(world) and walk.keys == counted, "no second walk"
         assert await world.get("k2", at=NODE) == content(SMALL, 2)
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("together", [1, 10_000])
-def test_an_object_that_is_lost_keeps_no_drive_from_being_filled(
-    together: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_lost_object_does_not_block_rebuild(together: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.repair.rebuild.MAX_REBUILD_RETRY_KEYS", together)
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for key, size in (("small", SMALL), ("large", LARGE), ("kept", SMALL)):
             await world.put(key, content(size))
@@ -240,4 +237,4 @@ def test_an_object_that_is_lost_keeps_no_drive_from_being_filled(
         assert (await world.census()).whole
         assert await world.keys() == ["kept", "large"]
 
-    simulate(story)
+    simulate(scenario)

@@ -1,6 +1,6 @@
-"""Replication of buckets: nothing acknowledged is forgotten, nothing goes in a circle, both sides end the same.
+"""Tests that bucket replication loses no acknowledged version, does not loop and converges.
 
-The other endpoint is the same cluster by its S3 face: one bucket replicates to another one.
+The remote target is the same cluster's S3 API, so one bucket replicates to another.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from node.s3.app import create_app
 from node.shards.bodies import BytesBody
 from node.status.replication import replication
 from tests.fakes.announcing_world import AnnouncingWorld
-from tests.fakes.cluster_world import simulate_with
-from tests.fakes.s3_world import (
+from tests.fakes.cluster_world import content, simulate_with
+from tests.fakes.s3_server import (
     ROOT,
     ROOT_SECRET,
     FakeHealth,
@@ -36,7 +36,6 @@ from tests.fakes.s3_world import (
     root_identity,
 )
 from tests.unit import identity_world
-from tests.unit.test_objects_everyday import content
 
 TO_COPY = (
     "<ReplicationConfiguration><Role>r</Role><Rule><ID>all</ID><Priority>1</Priority><Filter/>"
@@ -61,7 +60,7 @@ class Mirrored(AnnouncingWorld):
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
         self.requests: list[tuple[str, str]] = []
-        self.apps: dict[Any, Any] = {}  # by the node that answers
+        self.apps: dict[Any, Any] = {}  # by serving node
         self.fault: Callable[[str, str], HttpResponse | None] = lambda method, url: None
 
     def run_once(self, engine: Engine) -> Awaitable[None]:
@@ -102,7 +101,7 @@ class Mirrored(AnnouncingWorld):
 
 
 def _copying(app: Any) -> Any:
-    """A socket takes the bytes at once; httpx keeps views until the end, when others stand in their memory."""
+    """Copies response bodies, because httpx keeps views of buffers that the node reuses."""
 
     async def copying(scope: Any, receive: Any, send: Any) -> None:
         async def copied(message: dict[str, Any]) -> None:
@@ -115,14 +114,14 @@ def _copying(app: Any) -> Any:
 
 
 def of_others(method: str, url: str) -> HttpResponse | None:
-    """What tells another endpoint from a Holdfast."""
+    """Makes the remote target look like another vendor's S3 server."""
     if method == "HEAD" or "holdfast" in url:
         return HttpResponse(200, {"server": "other"}, b"")
     return None
 
 
-def run(story: Callable[[Mirrored], Awaitable[None]]) -> None:
-    simulate_with(Mirrored, story)  # type: ignore[arg-type]
+def run(scenario: Callable[[Mirrored], Awaitable[None]]) -> None:
+    simulate_with(Mirrored, scenario)  # type: ignore[arg-type]
 
 
 async def bucket(world: Mirrored, name: str, to: str = "", **settings: str) -> None:
@@ -146,14 +145,14 @@ async def state(world: Mirrored, key: str, version: str = "", name: str = "here"
 
 
 @pytest.mark.parametrize("size", [0, 3_000, 2 * limits.MIB + 77])
-def test_a_version_arrives_with_its_id_and_all_that_describes_it(size: int) -> None:
-    async def story(world: Mirrored) -> None:
+def test_replica_keeps_version_id_and_metadata(size: int) -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         data = content(size, 1)
         about = {
             "headers": {"content-type": "text/plain", "cache-control": "no-store"},
-            "metadata": {"colour": "gr\u00c3\u00bcn"},  # UTF-8 as it comes in
+            "metadata": {"colour": "gr\u00c3\u00bcn"},  # UTF-8 bytes as received
             "tags": {"a b": "c&d"},
         }
         record = await put(world, "a/../b ü", data, **about)
@@ -168,12 +167,12 @@ def test_a_version_arrives_with_its_id_and_all_that_describes_it(size: int) -> N
         await world.turns()
         assert len(world.requests) == asked
 
-    run(story)
+    run(scenario)
 
 
 @pytest.mark.parametrize("known", [True, False], ids=["", "unknown checksum"])
-def test_an_object_in_parts_keeps_its_etag(known: bool) -> None:
-    async def story(world: Mirrored) -> None:
+def test_multipart_replica_keeps_its_etag(known: bool) -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         parts = [content(limits.MIN_PART_BYTES, 1), content(100, 2)]
@@ -213,11 +212,11 @@ def test_an_object_in_parts_keeps_its_etag(known: bool) -> None:
         assert await world.get("k", bucket="there") == b"".join(parts)
         assert await state(world, "k") == "COMPLETED"
 
-    run(story)
+    run(scenario)
 
 
-def test_older_versions_and_delete_markers_stand_there_as_here() -> None:
-    async def story(world: Mirrored) -> None:
+def test_older_versions_and_delete_markers_are_replicated() -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         for n in range(3):
@@ -229,14 +228,14 @@ def test_older_versions_and_delete_markers_stand_there_as_here() -> None:
         with pytest.raises(Deleted):
             await world.get("k", bucket="there")
 
-    run(story)
+    run(scenario)
 
 
-def test_two_buckets_that_replicate_to_each_other_end_the_same_and_rest() -> None:
-    async def story(world: Mirrored) -> None:
+def test_two_way_replication_converges_and_stops() -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there", to="here")
-        for n in range(3):  # at both before either hears of the other
+        for n in range(3):  # both sides write before either replicates
             await asyncio.gather(
                 put(world, "k", b"here %d" % n), put(world, "k", b"there %d" % n, to="there", at=3)
             )
@@ -249,14 +248,14 @@ def test_two_buckets_that_replicate_to_each_other_end_the_same_and_rest() -> Non
         await world.turns()
         assert len(world.requests) == asked
 
-    run(story)
+    run(scenario)
 
 
-def test_what_was_acknowledged_arrives_after_power_offs_at_any_moment() -> None:
+def test_acknowledged_versions_are_replicated_after_power_off() -> None:
     acknowledged = 0
     for moment in range(10, 500, 70):
 
-        async def story(world: Mirrored, moment: int = moment) -> None:
+        async def scenario(world: Mirrored, moment: int = moment) -> None:
             nonlocal acknowledged
             await bucket(world, "here", to="there")
             await bucket(world, "there")
@@ -271,12 +270,12 @@ def test_what_was_acknowledged_arrives_after_power_offs_at_any_moment() -> None:
             assert set(sure) <= set(there) and len(set(there)) == len(there), moment
             acknowledged += len(sure)
 
-        run(story)
+        run(scenario)
     assert acknowledged > 10
 
 
-def test_an_endpoint_that_is_down_gets_everything_when_it_is_back() -> None:
-    async def story(world: Mirrored) -> None:
+def test_target_catches_up_after_outage() -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
 
@@ -303,7 +302,7 @@ def test_an_endpoint_that_is_down_gets_everything_when_it_is_back() -> None:
         assert len(await versions(world, "there")) == 5
         assert await state(world, "k0") == "COMPLETED"
 
-    run(story)
+    run(scenario)
 
 
 async def walked(world: Mirrored, name: str = "here") -> ResyncScan:
@@ -323,8 +322,8 @@ async def rules(world: Mirrored, to: str) -> None:
     await world.on(1, lambda o, d: o.configure_bucket("here", change, at_once=True, deadline=d))
 
 
-def test_a_resync_takes_along_what_was_there_before() -> None:
-    async def story(world: Mirrored) -> None:
+def test_resync_replicates_existing_versions() -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here")
         await bucket(world, "there")
         for n in range(3):
@@ -342,16 +341,17 @@ def test_a_resync_takes_along_what_was_there_before() -> None:
         walk = await walked(world)
         assert (walk.seen, walk.lined_up, walk.is_running) == (7, 5, False)
         there, here = await versions(world, "there"), await versions(world, "here")
-        assert [one for one in here if one not in there] == here[:1]  # what a lifecycle rule marked
+        # The lifecycle rule's delete marker.
+        assert [one for one in here if one not in there] == here[:1]
         asked = len(world.requests)
         await world.on(3, lambda o, d: o.resync("here", deadline=d))
         assert (await walked(world)).lined_up == 0 and len(world.requests) == asked
 
-    run(story)
+    run(scenario)
 
 
-def test_one_key_that_cannot_be_read_ends_no_resync(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story(world: Mirrored) -> None:
+def test_unreadable_key_does_not_stop_resync(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here")
         await bucket(world, "there")
         for key in "abc":
@@ -374,11 +374,11 @@ def test_one_key_that_cannot_be_read_ends_no_resync(monkeypatch: pytest.MonkeyPa
         await world.turns()
         assert [key for key, *_ in await versions(world, "there")] == ["b", "c"]
 
-    run(story)
+    run(scenario)
 
 
-def test_what_was_written_before_there_were_versions_arrives_as_one() -> None:
-    async def story(world: Mirrored) -> None:
+def test_null_version_is_replicated() -> None:
+    async def scenario(world: Mirrored) -> None:
         await world.bucket("here")
         await bucket(world, "there")
         await put(world, "k", b"before")
@@ -395,11 +395,11 @@ def test_what_was_written_before_there_were_versions_arrives_as_one() -> None:
         assert await world.get("k", bucket="there") == b"after"
         assert await state(world, "k", "null") == "COMPLETED"
 
-    run(story)
+    run(scenario)
 
 
-def test_endpoints_of_others_never_get_an_older_version_behind_a_newer_one() -> None:
-    async def story(world: Mirrored) -> None:
+def test_third_party_target_never_gets_versions_out_of_order() -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here")
         await bucket(world, "there")
         old = await put(world, "k", b"old")
@@ -415,13 +415,13 @@ def test_endpoints_of_others_never_get_an_older_version_behind_a_newer_one() -> 
         assert [await state(world, "both", one.version_id) for one in both] == ["COMPLETED"] * 2
         assert len(await versions(world, "there")) == 3
 
-    run(story)
+    run(scenario)
 
 
 def test_a_holdfast_behind_a_proxy_gets_older_versions_as_well() -> None:
-    """The proxy puts its own name in the place of the server's."""
+    """The proxy replaces the Server header."""
 
-    async def story(world: Mirrored) -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here")
         await bucket(world, "there")
         old = await put(world, "k", b"old")
@@ -443,17 +443,17 @@ def test_a_holdfast_behind_a_proxy_gets_older_versions_as_well() -> None:
         assert not busy, "what passes is no verdict"
         assert await versions(world, "there") == await versions(world, "here")
 
-    run(story)
+    run(scenario)
 
 
-def test_what_a_full_outbox_refused_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_resync_finds_versions_that_a_full_outbox_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENT_BYTES", 400)
     monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENTS", 4)
 
-    async def story(world: Mirrored) -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
-        for n in range(30):  # all of them are acknowledged
+        for n in range(30):  # all are acknowledged
             await put(world, f"k{n}")
         await world.turns()
         assert len(await versions(world, "there")) < 30
@@ -461,13 +461,13 @@ def test_what_a_full_outbox_refused_is_found(monkeypatch: pytest.MonkeyPatch) ->
             await walked(world)
         assert await versions(world, "there") == await versions(world, "here")
 
-    run(story)
+    run(scenario)
 
 
-def test_a_version_that_is_refused_for_days_has_failed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_rejected_version_is_marked_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.object_jobs.delivery.EVENTS_KEEP_S", 30.0)
 
-    async def story(world: Mirrored) -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         refusal = HttpResponse(400, {}, b"<Error><Code>InvalidRequest</Code></Error>")
@@ -480,11 +480,11 @@ def test_a_version_that_is_refused_for_days_has_failed(monkeypatch: pytest.Monke
         await world.turns()
         assert await state(world, "bad") == "FAILED"
 
-    run(story)
+    run(scenario)
 
 
 def test_a_version_that_is_queued_twice_counts_once() -> None:
-    async def story(world: Mirrored) -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
         world.fault = lambda method, url: HttpResponse(503, {}, b"")
         for data in (b"1", b"2"):
@@ -496,13 +496,13 @@ def test_a_version_that_is_queued_twice_counts_once() -> None:
         assert [one.waiting for one in told.destinations] == [2]
         assert world.node(1).engine.replication.status.waiting.total() == 2
 
-    run(story)
+    run(scenario)
 
 
 def test_every_failing_target_is_reported_with_its_own_error() -> None:
     """Also after its circuit breaker has opened."""
 
-    async def story(world: Mirrored) -> None:
+    async def scenario(world: Mirrored) -> None:
         codes = {"one": "ExpiredToken", "two": "PermanentRedirect"}
         for name in codes:
             await bucket(world, f"to-{name}", to=name)
@@ -530,13 +530,13 @@ def test_every_failing_target_is_reported_with_its_own_error() -> None:
         problem = world.node(1).engine.replication.status.problem
         assert "ExpiredToken" not in problem and "PermanentRedirect" in problem
 
-    run(story)
+    run(scenario)
 
 
 def test_a_resync_reaches_buckets_beyond_the_first_page(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.object_jobs.resync.RESYNC_PAGE", 1)
 
-    async def story(world: Mirrored) -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "there")
         await bucket(world, "first", to="there")
         await bucket(world, "here")
@@ -546,4 +546,4 @@ def test_a_resync_reaches_buckets_beyond_the_first_page(monkeypatch: pytest.Monk
         assert (await walked(world)).finished_s
         assert await state(world, "k") == "COMPLETED"
 
-    run(story)
+    run(scenario)

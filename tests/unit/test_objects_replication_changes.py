@@ -1,4 +1,4 @@
-"""What is said of a version after it has arrived goes there, too: once, and without the data."""
+"""Tests that metadata changes to a replicated version are replicated once and without its data."""
 
 from __future__ import annotations
 
@@ -55,8 +55,8 @@ async def there(world: Mirrored, key: str, version: str = "") -> tuple[Record, P
     return await world.on(3, read)
 
 
-def test_tags_retention_holds_and_lists_follow_their_version() -> None:
-    async def story(world: Mirrored) -> None:
+def test_tags_retention_legal_hold_and_acl_are_replicated() -> None:
+    async def scenario(world: Mirrored) -> None:
         settings = {OBJECT_LOCK: "", OWNERSHIP: WRITER}
         await bucket(world, "here", to="there", **settings)
         await bucket(world, "there", **settings)
@@ -96,23 +96,23 @@ def test_tags_retention_holds_and_lists_follow_their_version() -> None:
         await world.turns()
         assert (await there(world, "k"))[1] == Protection(legal_hold=False)
         asked = len(world.requests)
-        await tag(world, "k")  # as they are
+        await tag(world, "k")  # no change
         await world.turns()
         assert len(world.requests) == asked
         assert await versions(world, "there") == await versions(world, "here")
 
-    run(story)
+    run(scenario)
 
 
-def test_what_changes_while_the_version_is_on_its_way_arrives() -> None:
-    async def story(world: Mirrored) -> None:
+def test_change_during_transfer_is_replicated() -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         await put(world, "k", tags={"n": "0"})
         changes = []
 
         def change(method: str, url: str) -> None:
-            if method == "PUT" and len(changes) < 2:  # what is being sent was read before
+            if method == "PUT" and len(changes) < 2:  # after the sender has read the record
                 changes.append(asyncio.ensure_future(tag(world, "k", n=str(len(changes) + 1))))
 
         world.fault = change  # type: ignore[assignment]
@@ -122,13 +122,15 @@ def test_what_changes_while_the_version_is_on_its_way_arrives() -> None:
         sent = [path for method, path in world.requests if (method, path) == ("PUT", "/there/k")]
         assert len(sent) == 1
 
-    run(story)
+    run(scenario)
 
 
-def test_what_changes_before_an_arrival_is_noted_arrives(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The version comes again, and the other side has it as it was."""
+def test_change_before_completion_is_recorded_is_replicated(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The version is sent again, and the target already has it with the old tags."""
 
-    async def story(world: Mirrored) -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         await put(world, "k", tags={"n": "0"})
@@ -147,14 +149,14 @@ def test_what_changes_before_an_arrival_is_noted_arrives(monkeypatch: pytest.Mon
         assert await state(world, "k") == "COMPLETED"
         assert (await there(world, "k"))[0].tags == {"n": "1"}
 
-    run(story)
+    run(scenario)
 
 
-def test_acknowledged_changes_arrive_after_power_offs_at_any_moment() -> None:
+def test_acknowledged_changes_are_replicated_after_power_off() -> None:
     acknowledged = 0
     for moment in range(10, 400, 80):
 
-        async def story(world: Mirrored, moment: int = moment) -> None:
+        async def scenario(world: Mirrored, moment: int = moment) -> None:
             nonlocal acknowledged
             await bucket(world, "here", to="there")
             await bucket(world, "there")
@@ -170,16 +172,17 @@ def test_acknowledged_changes_arrive_after_power_offs_at_any_moment() -> None:
             await world.lose_power_at(moment, change)
             here = await world.on(2, lambda o, d: o.head("here", "k", deadline=d))
             assert int(here.tags.get("n", 0)) >= sure[-1]
-            if here.tags.get("n") == str(sure[-1]):  # else one that was cut off: a walk finds it
+            # Otherwise an unacknowledged change, which a resync finds.
+            if here.tags.get("n") == str(sure[-1]):
                 assert (await there(world, "k"))[0].tags == here.tags, moment
             acknowledged += len(sure) - 1
 
-        run(story)
+        run(scenario)
     assert acknowledged > 5
 
 
-def test_a_refused_change_holds_up_its_key_alone_and_one_of_a_deleted_version_nobody() -> None:
-    async def story(world: Mirrored) -> None:
+def test_rejected_change_blocks_only_its_key() -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         gone = await put(world, "gone")
@@ -204,13 +207,13 @@ def test_a_refused_change_holds_up_its_key_alone_and_one_of_a_deleted_version_no
         await world.turns()
         assert await state(world, "refused") == "COMPLETED"
 
-    run(story)
+    run(scenario)
 
 
-def test_endpoints_of_others_hear_of_changes_of_the_current_version() -> None:
-    """They have given it an id of their own."""
+def test_third_party_target_gets_changes_of_current_version_only() -> None:
+    """Such a target assigns its own version ids."""
 
-    async def story(world: Mirrored) -> None:
+    async def scenario(world: Mirrored) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         old = await put(world, "k")
@@ -227,4 +230,4 @@ def test_endpoints_of_others_hear_of_changes_of_the_current_version() -> None:
         assert puts == [b"tagging="]
         assert (await there(world, "k"))[0].tags == {"a": "1"}
 
-    run(story)
+    run(scenario)

@@ -1,4 +1,4 @@
-"""A new record over the same data: what tags, ACLs and the like are written by."""
+"""Tests of `revise`, which writes a new record over the same data to change tags, ACLs and similar metadata."""
 
 from __future__ import annotations
 
@@ -11,14 +11,13 @@ from node.limits import MIB
 from node.model.objects import NewObject
 from node.protocol.record import Record, replace
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import ClusterWorld, simulate
-from tests.unit.test_objects_everyday import content
+from tests.fakes.cluster_world import ClusterWorld, content, simulate
 
 SIZES = (0, 10, 200_000, 3 * MIB + 17)
 
 
 async def tag(world: ClusterWorld, key: str, name: str, *, at: int = 1) -> Record:
-    """Adds a tag to those that are there."""
+    """Adds a tag."""
     return await world.on(
         at,
         lambda o, d: o.revise(
@@ -32,8 +31,8 @@ async def tags(world: ClusterWorld, key: str, *, at: int = 1) -> dict[str, str]:
     return record.tags
 
 
-def test_the_data_stays_and_the_description_is_new_at_every_node() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_revise_changes_metadata_and_keeps_data() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for size in SIZES:
             key, data = f"k{size}", content(size)
@@ -48,30 +47,30 @@ def test_the_data_stays_and_the_description_is_new_at_every_node() -> None:
             for node in (1, 2, 3, 4):
                 assert await world.get(key, at=node) == data
                 assert await tags(world, key, at=node) == {"a": "0", "b": "2"}
-        await world.repair()  # the old records have gone, and with them one reference to each file
+        await world.repair()  # drops the old records and their references to the shard files
         assert not (await world.census()).short
         for size in SIZES:
             assert await world.get(f"k{size}", at=3) == content(size)
             await world.delete(f"k{size}")
         await world.repair()
-        assert not any(disk.files for disks in world.disks.values() for disk in disks)
+        assert not any(disk.files for disk in world.all_disks())
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_changes_at_the_same_time_are_all_there_or_refused() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_concurrent_revisions_all_apply() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(2 * MIB))
         await asyncio.gather(*(tag(world, "k", f"t{at}", at=at) for at in (1, 2, 3, 4)))
         assert await tags(world, "k") == {f"t{at}": str(at) for at in (1, 2, 3, 4)}
         assert await world.get("k") == content(2 * MIB)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_an_overwrite_in_between_is_never_undone() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_concurrent_overwrite_is_not_undone() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", b"old")
         seen: list[str] = []
@@ -96,11 +95,11 @@ def test_an_overwrite_in_between_is_never_undone() -> None:
         assert len(seen) == 2 and record.tags == {"of": seen[1]}
         assert await world.get("k", at=3) == b"newer"
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_what_is_not_there_or_refused_is_not_written() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_missing_key_or_failing_change_writes_nothing() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         with pytest.raises(NoSuchKey):
             await tag(world, "none", "a")
@@ -113,21 +112,21 @@ def test_what_is_not_there_or_refused_is_not_written() -> None:
             await world.on(1, lambda o, d: o.revise("bucket", "k", refuse, deadline=d))
         assert await tags(world, "k") == {}
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_drives_that_missed_the_data_get_it_where_the_others_are_too_few() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_missing_shards_are_rebuilt_to_reach_write_quorum() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         world.power_off(4)
         await world.notice()
         await world.put("k", content(2 * MIB))
         await world.power_on(4)
-        world.power_off(3)  # k drives with the data are left, one fewer than a write needs
+        world.power_off(3)  # leaves k drives with the data, one short of a write quorum
         await world.notice()
         await tag(world, "k", "a")
         for node in (1, 2, 4):
             assert await world.get("k", at=node) == content(2 * MIB)
             assert await tags(world, "k", at=node) == {"a": "1"}
 
-    simulate(story, parity=8)
+    simulate(scenario, parity=8)

@@ -1,4 +1,4 @@
-"""Drives get several stripes with one verb where memory is to spare, and the same bytes where it is not."""
+"""Tests that one drive operation carries several stripes when memory allows, with the same resulting bytes."""
 
 from __future__ import annotations
 
@@ -13,9 +13,8 @@ from node.errors import TargetFailed
 from node.limits import MIB
 from node.quorum.messages import ShardWriteHeader
 from node.shards.receiver import ShardReceiver
-from tests.fakes.cluster_world import ClusterWorld, simulate
+from tests.fakes.cluster_world import ClusterWorld, content, simulate
 from tests.fakes.memory_drive import MemoryDrive
-from tests.unit.test_objects_everyday import content
 from tests.unit.test_objects_faults import no_buffer_is_held
 
 SIZE = 8 * MIB + 77  # nine stripes
@@ -23,7 +22,7 @@ SIZE = 8 * MIB + 77  # nine stripes
 
 @pytest.fixture
 def asked(monkeypatch):
-    """How often drives were asked for each verb."""
+    """Counts drive operations by name."""
     counts, answer = Counter(), MemoryDrive.answer
 
     def counted(drive, frame):
@@ -35,7 +34,7 @@ def asked(monkeypatch):
 
 
 def receiver_at(world: ClusterWorld) -> tuple[ShardReceiver, bytes]:
-    """For the drives of the first node; and as many bytes as it waits for."""
+    """Returns a receiver for node 1's drives, and a stream of the length that it expects."""
     node = world.node(1)
     rows = tuple((drive.disk.drive_id, bytes(256)) for drive in node.drives)
     header = ShardWriteHeader(bytes(16), SIZE, 8, MIB, rows)
@@ -48,7 +47,7 @@ def files_at(world: ClusterWorld) -> list[bytes]:
 
 
 def files_of(stream: bytes) -> list[bytes]:
-    """What each of the four drives is to have."""
+    """Returns the expected shard files of the four drives."""
     layout, files, at = StripeLayout(SIZE, 8, MIB), [bytes(256)] * 4, 0
     for size in map(layout.frame_bytes, range(layout.stripes)):
         for row in range(4):
@@ -57,8 +56,8 @@ def files_of(stream: bytes) -> list[bytes]:
 
 
 @pytest.mark.parametrize(("is_short", "verbs_a_drive"), [(False, 3), (True, 9)])
-def test_verbs_are_few_unless_memory_is_short(asked, is_short, verbs_a_drive):
-    async def story(world: ClusterWorld) -> None:
+def test_stripes_are_batched_unless_memory_is_short(asked, is_short, verbs_a_drive):
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         arenas = [node.arena for node in world.up() if is_short]
         taken = [arena.try_alloc(arena.size_bytes * 2 // 3) for arena in arenas]
@@ -69,20 +68,20 @@ def test_verbs_are_few_unless_memory_is_short(asked, is_short, verbs_a_drive):
             slab.release()
         await no_buffer_is_held(world)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_stripe_of_this_node_waits_for_no_further_buffer():
-    """Uploads that hold all there is would wait for each other."""
+def test_local_stripe_needs_no_second_buffer():
+    """Otherwise uploads that together hold all buffers would deadlock."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         (receiver, stream), arena = receiver_at(world), world.node(1).arena
         layout, own = StripeLayout(SIZE, 8, MIB), arena.try_alloc(len(stream))
         own.view[:] = stream
         await receiver.open()
         at, rest = 0, None
         for stripe in range(layout.stripes):
-            if stripe == 4:  # the first ones had memory to spare
+            if stripe == 4:  # exhaust the arena
                 await asyncio.sleep(1)
                 rest = arena.try_alloc(arena.free_bytes)
             begin, at = at, at + 4 * layout.frame_bytes(stripe)
@@ -90,11 +89,11 @@ def test_a_stripe_of_this_node_waits_for_no_further_buffer():
         await receiver.finish()
         assert rest is not None and files_at(world) == files_of(stream)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_files_that_end_within_a_run_give_the_frames_that_they_have():
-    async def story(world: ClusterWorld) -> None:
+def test_truncated_shard_files_do_not_fail_the_read():
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(SIZE))
         for drive in world.node(1).drives:
@@ -103,12 +102,12 @@ def test_files_that_end_within_a_run_give_the_frames_that_they_have():
         assert await world.get("k", at=1) == await world.get("k", at=2) == content(SIZE)
         await no_buffer_is_held(world)
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("cut", [1000, 131_088, MIB + 4096, SIZE])
-def test_each_drive_gets_its_frames_however_the_stream_is_cut(cut):
-    async def story(world: ClusterWorld) -> None:
+def test_frames_reach_their_drives_at_any_chunk_size(cut):
+    async def scenario(world: ClusterWorld) -> None:
         receiver, stream = receiver_at(world)
         await receiver.open()
         for at in range(0, len(stream), cut):
@@ -116,12 +115,12 @@ def test_each_drive_gets_its_frames_however_the_stream_is_cut(cut):
         await receiver.finish()
         assert files_at(world) == files_of(stream)
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize(("more", "why"), [(1, "more than it announced"), (-MIB, "ended early")])
-def test_a_stream_of_another_length_leaves_nothing_behind(more, why):
-    async def story(world: ClusterWorld) -> None:
+def test_stream_of_wrong_length_leaves_nothing_behind(more, why):
+    async def scenario(world: ClusterWorld) -> None:
         receiver, stream = receiver_at(world)
         await receiver.open()
         with pytest.raises(TargetFailed, match=why):
@@ -131,11 +130,11 @@ def test_a_stream_of_another_length_leaves_nothing_behind(more, why):
         await no_buffer_is_held(world)
         assert not any(drive.stages or drive.disk.files for drive in world.node(1).drives)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_files_that_nobody_waits_for_while_they_are_written_are_dropped():
-    async def story(world: ClusterWorld) -> None:
+def test_cancelled_finish_drops_staged_files():
+    async def scenario(world: ClusterWorld) -> None:
         receiver, stream = receiver_at(world)
         await receiver.open()
         for drive in world.node(1).drives:
@@ -148,4 +147,4 @@ def test_files_that_nobody_waits_for_while_they_are_written_are_dropped():
         await no_buffer_is_held(world)
         assert not any(drive.stages for drive in world.node(1).drives)
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""Several drives of one set replaced at the same moment: what is filled, what waits for an overwrite, what for good."""
+"""Tests of rebuilding several drives of one erasure set at the same time."""
 
 from __future__ import annotations
 
@@ -11,15 +11,14 @@ from node.limits import MIB
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from tests.fakes.cluster_world import ClusterWorld, simulate
+from tests.fakes.cluster_world import ClusterWorld, content, simulate
 from tests.fakes.memory_drive import Disk
-from tests.unit.test_objects_everyday import content
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
 
 
 async def replace(world: ClusterWorld, count: int) -> None:
-    """So many drives, from the last node backwards, are empty ones when their nodes start again."""
+    """Replaces the last `count` drives with empty ones."""
     lost = [divmod(number, 4) for number in range(16 - count, 16)]
     nodes = sorted({node for node, _ in lost})
     for node in nodes:
@@ -28,14 +27,14 @@ async def replace(world: ClusterWorld, count: int) -> None:
     for node, drive in lost:
         world.disks[world.names[node]][drive] = Disk(bytes((node, drive)) * 8, replaced=True)
     for node in nodes:
-        await world.replace(node + 1, 3)  # the last drive of each is among them
+        await world.replace(node + 1, 3)  # every such node's last drive is replaced
 
 
 async def fill(world: ClusterWorld, turns: int = 2) -> None:
     for _ in range(turns):
         for node in world.up():
             await world.spawn(node.life, node.engine.rebuilder.run_once())
-        await asyncio.sleep(3.5)  # the drives are checked
+        await asyncio.sleep(3.5)  # until the next drive check
         for node in world.up():
             world.in_life(node.life, node.engine.gauge)
 
@@ -45,8 +44,8 @@ def filling(world: ClusterWorld) -> int:
 
 
 @pytest.mark.parametrize("count", [2, 7])
-def test_as_long_as_a_write_quorum_of_others_is_left_all_of_them_are_filled(count: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_drives_are_rebuilt_while_a_write_quorum_remains(count: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("small", content(SMALL))
         await world.put("large", content(LARGE))
@@ -61,11 +60,11 @@ def test_as_long_as_a_write_quorum_of_others_is_left_all_of_them_are_filled(coun
         assert (await world.census()).whole
         assert await world.get("large", at=4) == content(LARGE)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_with_fewer_left_the_set_reads_and_takes_writes_when_it_is_filled() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_set_below_write_quorum_is_read_only_until_rebuilt() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("small", content(SMALL))
         await world.put("large", content(LARGE))
@@ -84,11 +83,11 @@ def test_with_fewer_left_the_set_reads_and_takes_writes_when_it_is_filled() -> N
         assert await world.get("small", at=3) == content(SMALL)
         assert await world.get("large", at=4) == content(LARGE)
 
-    simulate(story)
+    simulate(scenario)
 
 
 async def half_written(world: ClusterWorld, name: str, holders: int) -> None:
-    """A newer version lies undecided on the first `holders` drives; the others have promised not to take it."""
+    """Leaves a newer version in doubt on the first `holders` drives, and fences it on the others."""
     node = world.node(1)
     view, key = node.engine.cluster.views[0], f"bucket\0{name}".encode()
     deadline = world.clock.monotonic() + 9
@@ -114,12 +113,12 @@ async def half_written(world: ClusterWorld, name: str, holders: int) -> None:
     ("replaced", "holders", "known"),
     [(1, 7, True), (1, 8, False), (2, 6, True), (2, 7, False), (2, 8, False)],
 )
-def test_what_lost_drives_may_have_decided_waits_for_an_overwrite(
+def test_write_that_lost_drives_may_have_committed_needs_overwrite(
     replaced: int, holders: int, known: bool
 ) -> None:
-    """A write quorum is 9 of 16: nobody knows whether the lost drives made it full."""
+    """A write quorum is 9 of 16, so the lost drives may have completed it."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(SMALL, 1))
         await world.put("other", content(SMALL, 2))
@@ -139,4 +138,4 @@ def test_what_lost_drives_may_have_decided_waits_for_an_overwrite(
         await fill(world)
         assert not filling(world)
 
-    simulate(story)
+    simulate(scenario)

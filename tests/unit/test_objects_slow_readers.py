@@ -1,4 +1,4 @@
-"""Downloads of clients that take their time, in virtual time: what they hold, and what it costs the others."""
+"""Tests of the memory that slow downloads hold and of their effect on other downloads."""
 
 from __future__ import annotations
 
@@ -23,17 +23,16 @@ from node.limits import (
 from node.objects.store import ObjectStore
 from node.s3.admission import Admission, Traffic
 from node.shards import reader as reading
-from tests.fakes.cluster_world import ClusterWorld, Notes, simulate
+from tests.fakes.cluster_world import ClusterWorld, Notes, content, simulate
 from tests.fakes.virtual_time import LoopClock
-from tests.unit.test_objects_everyday import content
 
-DATA = content(8 * MIB)  # eight stripes of a mebibyte, rows of 128 KiB
-ROW_S = 2.0  # what a slow client takes over a row: 64 KiB/s
+DATA = content(8 * MIB)  # eight stripes of 1 MiB, in rows of 128 KiB
+ROW_S = 2.0  # a slow client's time per row: 64 KiB/s
 ROOM_BYTES = 20 * MIB
 
 
 class Port:
-    """Downloads of one key as the S3 face gives them out."""
+    """Downloads one key through admission control, as the S3 API does."""
 
     def __init__(self, world: ClusterWorld, room_bytes: int = ROOM_BYTES) -> None:
         self.world = world
@@ -43,7 +42,7 @@ class Port:
         self.moved: dict[int, int] = {}
 
     async def download(self, row_s: float, number: int = 0, *, pause_after: int = 0) -> float:
-        """-> how long it took. After `pause_after` bytes the client takes a minute off."""
+        """Returns the download's duration. The client pauses for a minute after `pause_after` bytes."""
 
         async def read(objects: ObjectStore, deadline: float) -> float:
             time = asyncio.get_running_loop().time
@@ -73,18 +72,18 @@ class Port:
         )
 
     def arena_bytes(self) -> int:
-        """In use at all nodes."""
+        """Returns the arena bytes in use on all nodes."""
         return sum(n.arena.size_bytes - n.arena.free_bytes for n in self.world.up())
 
 
 def shard_files(world: ClusterWorld) -> set[bytes]:
-    """By data id, on any drive."""
-    return {data_id for disks in world.disks.values() for disk in disks for data_id in disk.files}
+    """Returns the data ids of all shard files."""
+    return {data_id for disk in world.all_disks() for data_id in disk.files}
 
 
 @contextmanager
 def heap() -> Iterator[Any]:
-    """Gives what came on the heap since."""
+    """Yields a function that returns the heap growth in bytes."""
     gc.collect()
     tracemalloc.start()
     try:
@@ -93,13 +92,13 @@ def heap() -> Iterator[Any]:
         tracemalloc.stop()
 
 
-def test_a_hundred_slow_clients_hold_little_and_a_quick_one_passes_them(
+def test_slow_clients_hold_little_memory_and_delay_no_fast_client(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    # Rows are mapped, and the heap is all that can be traced.
+    # Rows are normally memory-mapped, which tracemalloc cannot see.
     monkeypatch.setattr(reading, "mmap", SimpleNamespace(mmap=lambda _, size: bytearray(size)))
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("key", DATA)
         port = Port(world)
@@ -121,11 +120,11 @@ def test_a_hundred_slow_clients_hold_little_and_a_quick_one_passes_them(
         await asyncio.sleep(1.0)
         assert port.permits.running == 0 and port.arena_bytes() == 0
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_what_is_read_ahead_goes_back_when_the_client_stops_taking() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_read_ahead_is_released_when_client_pauses() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("key", DATA)
         port = Port(world)
@@ -137,14 +136,14 @@ def test_what_is_read_ahead_goes_back_when_the_client_stops_taking() -> None:
         assert port.arena_bytes() < 200_000, "a row, and no more, at any node"
         await work
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_newcomer_gets_what_others_read_ahead_with() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_new_client_reclaims_read_ahead_memory() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("key", DATA)
-        port = Port(world, 4 * MIB)  # for one that reads ahead
+        port = Port(world, 4 * MIB)  # enough for one client to read ahead
         first = asyncio.ensure_future(port.download(0.2, 1))
         await asyncio.sleep(1.0)
         assert port.permits.free < 128 * 1024 * 8
@@ -153,15 +152,15 @@ def test_a_newcomer_gets_what_others_read_ahead_with() -> None:
         assert len(port.moved) == 11
         assert max(await asyncio.gather(first, *others)) < 1.2 * 0.2 * 64
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("damage", ["dark", "rotten"])
-def test_slow_clients_get_their_bytes_though_shards_are_lost(damage: str) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_slow_downloads_survive_shard_loss(damage: str) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("key", DATA)
-        port = Port(world, MIB)  # never enough to read ahead
+        port = Port(world, MIB)  # too little to read ahead
         slow = [asyncio.ensure_future(port.download(ROW_S, n)) for n in range(1, 6)]
         await asyncio.sleep(5.0)
         if damage == "dark":
@@ -173,12 +172,12 @@ def test_slow_clients_get_their_bytes_though_shards_are_lost(damage: str) -> Non
         assert max(await asyncio.gather(*slow)) < 1.2 * ROW_S * 64
         assert port.permits.running == 0 and port.arena_bytes() == 0
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("change", ["overwritten", "deleted"])
-def test_a_slow_client_gets_the_version_that_it_began_with(change: str) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_slow_download_keeps_its_version(change: str) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("key", DATA)
         stored = shard_files(world)
@@ -204,4 +203,4 @@ def test_a_slow_client_gets_the_version_that_it_began_with(change: str) -> None:
         await asyncio.sleep(2 * DRIVE_UNLINK_AFTER_S)
         assert not shard_files(world), "and goes when nobody reads it any more"
 
-    simulate(story)
+    simulate(scenario)

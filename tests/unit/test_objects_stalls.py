@@ -1,6 +1,6 @@
-"""What requests wait for when a node loses power, in virtual time: nobody's stall comes near two seconds.
+"""Tests that no request stalls for long when a node loses power.
 
-The rest of the promised two seconds belongs to the machine: here nothing but waiting takes time.
+The guarantee is 2 s. In virtual time only waiting counts, so the limit here is lower.
 """
 
 from __future__ import annotations
@@ -14,16 +14,15 @@ import pytest
 from node.errors import HoldfastError, NoSuchKey, TargetFailed
 from node.limits import QUIET_AFTER_S, SUSPECT_AFTER_S
 from node.rpc.methods import Method
-from tests.fakes.cluster_world import HOP_S, ClusterWorld, simulate
-from tests.unit.test_objects_everyday import content
+from tests.fakes.cluster_world import HOP_S, ClusterWorld, content, simulate
 
 SMALL, STAGED = 3_000, 1_100_000
 CLIENTS = 9
-BOUND_S = 1.25  # of any one request; the promise, on a machine that does other things too, is 2 s
+BOUND_S = 1.25  # per request
 
 
 class Stalls:
-    """Clients with one request at a time, and how long each request took."""
+    """Sequential clients that record the duration of each request."""
 
     def __init__(self, world: ClusterWorld) -> None:
         self.world = world
@@ -63,10 +62,10 @@ class Stalls:
 
 @pytest.mark.parametrize("victim", [1, 4])
 @pytest.mark.parametrize("shared", [False, True], ids=["own-keys", "shared-keys"])
-def test_a_cut_stalls_no_request_for_long(victim: int, shared: bool) -> None:
-    """Node 1 is the one that readers ask and writers stand in line at first, node 4 the last."""
+def test_power_off_stalls_no_request_for_long(victim: int, shared: bool) -> None:
+    """Node 1 is the first choice for reads and lock queues, and node 4 the last."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         stalls = Stalls(world)
         survivors = [number for number in (1, 2, 3, 4) if number != victim]
@@ -92,32 +91,32 @@ def test_a_cut_stalls_no_request_for_long(victim: int, shared: bool) -> None:
         assert late and max(late)[0] < 0.1, "once the death is known nobody waits"
         print(f"\nvictim {victim}:", *stalls.slowest(cut), sep="\n   ")
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_shards_that_only_a_quiet_node_has_are_waited_for_and_hold_nobody_up() -> None:
-    """Node 3 has missed the object, and node 1 goes silent: what answers is enough to judge, not to read."""
+def test_read_fails_if_only_an_unresponsive_node_has_the_shards() -> None:
+    """Node 3 missed the object and node 1 is unresponsive: the rest suffices for the record but not for the data."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         world.power_off(3)
         await world.notice()
         await world.put("key", content(SMALL, 1))
         await world.power_on(3)
         world.power_off(1)
-        await asyncio.sleep(1.0)  # quiet, and not known to be dead
+        await asyncio.sleep(1.0)  # unresponsive, but not yet declared offline
         with pytest.raises(HoldfastError):
             await world.get("key", at=2)
         await world.power_on(1)
         assert await world.get("key", at=2) == content(SMALL, 1)
 
-    simulate(story, nodes=3, drives=2)
+    simulate(scenario, nodes=3, drives=2)
 
 
-def test_a_reader_does_not_wait_for_who_answered_and_then_went_dark() -> None:
-    """A write is half-way, one answer is late, and node 4 loses power once it has said what it holds."""
+def test_read_does_not_wait_for_node_lost_after_responding() -> None:
+    """A write is half done, one response is late, and node 4 loses power right after its response."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         _, two, three, four = world.names
         await world.bucket()
         await world.put("key", content(SMALL, 1), at=1)
@@ -142,17 +141,17 @@ def test_a_reader_does_not_wait_for_who_answered_and_then_went_dark() -> None:
         assert not late and not world.node(4).life.alive
         writing.cancel()
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("arrived", [False, True])
 @pytest.mark.parametrize("quiet", [False, True], ids=["at-the-cut", "later"])
-def test_a_link_that_breaks_beside_a_dark_node_does_not_make_a_write_wait_for_it(
+def test_write_retries_broken_link_without_waiting_for_offline_node(
     arrived: bool, quiet: bool
 ) -> None:
-    """Node 2 is well, but the answer to its part of a write is lost; what is left needs node 2."""
+    """Node 2 is healthy and needed for the quorum, but its commit response is lost."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("key", content(SMALL, 1))
         peers, target, broken = world.node(1).peers, world.names[1], list[bytes]()
@@ -177,16 +176,16 @@ def test_a_link_that_breaks_beside_a_dark_node_does_not_make_a_write_wait_for_it
         assert broken and world.clock.monotonic() - began < 0.2
         assert await world.get("key", at=3) == content(SMALL, 2)
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("cut_after_s", [0.2, 0.6, 0.95])
-def test_an_upload_that_left_a_node_out_does_not_wait_for_another_that_is_dark(
+def test_upload_uses_skipped_node_without_waiting_for_offline_node(
     cut_after_s: float,
 ) -> None:
-    """Node 2 stayed behind and is well: it is brought the data, in place of waiting for node 4's vote."""
+    """Node 2 missed the upload but is healthy, so it gets the data and node 4's vote is not awaited."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("key", content(STAGED, 1))
         unheard = [world.names[1]]
@@ -204,13 +203,13 @@ def test_an_upload_that_left_a_node_out_does_not_wait_for_another_that_is_dark(
         assert world.clock.monotonic() - cut < BOUND_S
         assert await world.get("key", at=3) == content(STAGED, 2)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_writers_agree_on_whom_to_stand_in_line_at_though_one_finds_it_quiet() -> None:
-    """Heartbeats are late on a busy machine, for some more than for others; two lines would share the votes."""
+def test_lock_server_order_changes_only_when_a_node_is_suspect() -> None:
+    """On a busy machine only some nodes see late heartbeats; two lock queues would split the votes."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         first = world.names[0]
         world.power_off(1)
         await asyncio.sleep(QUIET_AFTER_S + 0.1)
@@ -219,13 +218,13 @@ def test_writers_agree_on_whom_to_stand_in_line_at_though_one_finds_it_quiet() -
         await asyncio.sleep(SUSPECT_AFTER_S - QUIET_AFTER_S)
         assert world.node(2).engine.lock_service.in_order_of_health()[-1] == first
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_slow_node_is_waited_for_where_a_write_cannot_do_without_it() -> None:
-    """Node 4 is dead, and the upload to node 2 broke: node 2 is brought the data, slow as it is known to be."""
+def test_write_uses_avoided_node_if_quorum_needs_it() -> None:
+    """Node 4 is offline and the upload to node 2 broke, so node 2 gets the data although it is avoided."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         world.power_off(4)
         await world.notice()
@@ -244,4 +243,4 @@ def test_a_slow_node_is_waited_for_where_a_write_cannot_do_without_it() -> None:
         assert not broken
         assert await world.get("key", at=3) == content(STAGED, 1)
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""Tombstones, and what is left of them: the floor a drive raises when it lets one go."""
+"""Tests of tombstones and of the floor that a drive raises when it collects one."""
 
 from __future__ import annotations
 
@@ -10,12 +10,11 @@ from node.errors import NoSuchKey
 from node.limits import MIB
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from tests.fakes.cluster_world import ClusterWorld, simulate
-from tests.unit.test_objects_everyday import content
+from tests.fakes.cluster_world import ClusterWorld, content, simulate
 
 
 async def collect(world: ClusterWorld, key: str, slots: range = range(16)) -> None:
-    """Lets a tombstone go at these slots, as the collector does once every drive has it decided and alone."""
+    """Collects a tombstone in these slots, after checking that it is every drive's only, committed entry."""
     name = b"bucket\0" + key.encode()
     view = world.node(1).engine.cluster.views[0]
     node = world.node(1)
@@ -34,7 +33,7 @@ async def collect(world: ClusterWorld, key: str, slots: range = range(16)) -> No
 
 
 async def raise_floors(world: ClusterWorld, by: int) -> None:
-    """Another key's life of `by` writes ends, and its floor is every key's on these drives."""
+    """Raises all floors by writing another key `by` times, deleting it and collecting its tombstone."""
     for number in range(by):
         await world.put("other", b"%d" % number)
     await world.delete("other")
@@ -43,7 +42,7 @@ async def raise_floors(world: ClusterWorld, by: int) -> None:
 
 
 async def raise_floor_above_missed_write(world: ClusterWorld, data: bytes) -> None:
-    """Two drives miss the write of "k". Repair is paused until somebody lets it go on."""
+    """Lets two drives miss the write of "k", and leaves repair paused."""
     for disk in world.disks[world.names[3]][:2]:
         disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
     await world.put("k", data)
@@ -58,8 +57,8 @@ async def raise_floor_above_missed_write(world: ClusterWorld, data: bytes) -> No
     await collect(world, "other")
 
 
-def test_a_returned_node_brings_nothing_back() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_returning_node_does_not_resurrect_deleted_keys() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for key, size in (("small", 3_000), ("large", 2 * MIB)):
             await world.put(key, content(size))
@@ -75,13 +74,13 @@ def test_a_returned_node_brings_nothing_back() -> None:
                     await world.get(key, at=node)
         assert await world.keys(at=4) == []
         await world.repair()
-        assert not any(disk.files for disks in world.disks.values() for disk in disks)
+        assert not any(disk.files for disk in world.all_disks())
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_key_can_be_written_and_read_where_floors_were_raised() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_keys_stay_usable_after_floors_rise() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", b"before")
         await raise_floors(world, 5)
@@ -97,12 +96,12 @@ def test_a_key_can_be_written_and_read_where_floors_were_raised() -> None:
         await world.delete("fresh")
         assert await world.keys(at=4) == ["other"]
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("size", [3_000, 2 * MIB])
-def test_a_live_key_below_the_floor_is_written_anew_by_repair(size: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_repair_rewrites_live_key_below_floor(size: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await raise_floor_above_missed_write(world, content(size))
         assert (await world.census()).by_shards[14] == 1
@@ -114,11 +113,11 @@ def test_a_live_key_below_the_floor_is_written_anew_by_repair(size: int) -> None
         for node in (1, 4):
             assert await world.get("k", at=node) == content(size)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_tombstone_that_half_of_the_drives_let_go_is_still_a_delete() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_half_collected_tombstone_still_deletes() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", content(3_000))
         await world.delete("k")
@@ -134,4 +133,4 @@ def test_a_tombstone_that_half_of_the_drives_let_go_is_still_a_delete() -> None:
         await world.repair()
         assert not (await world.census()).short
 
-    simulate(story)
+    simulate(scenario)

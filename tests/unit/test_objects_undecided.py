@@ -1,4 +1,4 @@
-"""A write whose coordinator learned nothing is settled by whoever meets it, and by the job (more in tests/crash)."""
+"""Tests that readers and the resolver job resolve in-doubt writes. tests/crash has further cases."""
 
 from __future__ import annotations
 
@@ -10,8 +10,7 @@ from node.errors import OutcomeUnknown, Unavailable
 from node.limits import MIB
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from tests.fakes.cluster_world import ClusterWorld, simulate
-from tests.unit.test_objects_everyday import content
+from tests.fakes.cluster_world import ClusterWorld, content, simulate
 
 COORDINATOR = 2
 SMALL, LARGE = 2_000, MIB + 300_000
@@ -20,16 +19,14 @@ OLD, NEW = b"old", b"new"
 
 @pytest.mark.parametrize("dark", [False, True])
 @pytest.mark.parametrize("reached", range(17))
-def test_a_commit_that_reached_some_drives_is_settled_by_whoever_reads(
-    reached: int, dark: bool
-) -> None:
-    """And every answer is lost: nobody but the drives knows."""
+def test_reader_resolves_partial_commit(reached: int, dark: bool) -> None:
+    """All commit responses are lost, so only the drives know the outcome."""
 
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", OLD, at=COORDINATOR)
         await asyncio.sleep(5)
-        disks = [disk for disks in world.disks.values() for disk in disks]
+        disks = world.all_disks()
         chosen = sorted(disks, key=lambda disk: disk.drive_id)[:reached]
         for disk in disks:
             disk.refuse = lambda op, refuses=disk not in chosen: (
@@ -45,7 +42,7 @@ def test_a_commit_that_reached_some_drives_is_settled_by_whoever_reads(
         if dark:
             world.power_off(COORDINATOR)
             await world.notice()
-            wanted = (OLD, NEW)  # as the eight or more that are left can tell
+            wanted = (OLD, NEW)  # depends on the remaining drives
         first: bytes | None = None
         for node in (1, 3, 4):
             for head_first in (True, False):
@@ -70,17 +67,17 @@ def test_a_commit_that_reached_some_drives_is_settled_by_whoever_reads(
         assert await world.get("k", at=4) == first
         assert not (await world.census()).short
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("reached", range(17))
-def test_the_repair_job_settles_what_nobody_reads(reached: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_background_job_resolves_unread_partial_commits(reached: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         for key in ("small", "large", "gone"):
             await world.put(key, OLD)
         await asyncio.sleep(5)
-        disks = [disk for disks in world.disks.values() for disk in disks]
+        disks = world.all_disks()
         for disk in disks[reached:]:
             disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
         world.lose = lambda sender, target, what: what == "COMMIT answer"
@@ -101,7 +98,7 @@ def test_the_repair_job_settles_what_nobody_reads(reached: int) -> None:
         else:
             assert await world.get("small", at=3) == OLD
             assert await world.get("large", at=3) == OLD
-        # A tombstone needs no shards, so one drive that holds it can be forwarded.
+        # A tombstone has no shards, so one drive suffices to roll it forward.
         assert await world.keys(at=2) == sorted(["small", "large"] + ([] if reached else ["gone"]))
 
-    simulate(story)
+    simulate(scenario)

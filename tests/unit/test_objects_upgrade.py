@@ -1,4 +1,4 @@
-"""Objects in a cluster that has nodes of an older program: nothing is kept that they would misread."""
+"""Tests that a mixed-version cluster stores nothing that its older nodes would misread."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ NEW = tuple(name for name, algorithm in ALGORITHMS.items() if algorithm.level ==
 
 
 class Summed(BytesBody):
-    """With a checksum that its client chose."""
+    """A body with a client-chosen checksum algorithm."""
 
     def __init__(self, algorithm: str) -> None:
         super().__init__(DATA)
         self.checksum = algorithm
 
 
-def test_new_checksums_are_kept_once_every_node_knows_them() -> None:
-    """An older node ends a copy of an object that has one, and each part of such an upload, with an error."""
+def test_new_checksums_are_stored_once_every_node_supports_them() -> None:
+    """An older node would fail to copy such an object and to store a part of such an upload."""
 
     async def kept(world: ClusterWorld, algorithm: str) -> dict[str, str]:
         new = NewObject()
@@ -41,7 +41,7 @@ def test_new_checksums_are_kept_once_every_node_knows_them() -> None:
         upload = await world.on(1, lambda o, d: o.create_upload("bucket", "k", new, deadline=d))
         return upload.checksum_algorithm
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with ClusterWorld() as world:
             await world.on(1, lambda o, d: o.create_bucket("bucket", "me", deadline=d))
             world.node(3).membership.publish(LEVEL, CHECKSUMS - 1)
@@ -61,4 +61,4 @@ def test_new_checksums_are_kept_once_every_node_knows_them() -> None:
                 assert await kept(world, algorithm) == {algorithm: checksum(algorithm, DATA)}
                 assert await begin(world, algorithm) == algorithm
 
-    run_virtual(story())
+    run_virtual(scenario())

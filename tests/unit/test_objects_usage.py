@@ -1,4 +1,4 @@
-"""What buckets hold, against their listings: over outages, versions and uploads; and the quotas that go by it."""
+"""Tests of bucket usage counters and quotas."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from node.shards.bodies import BytesBody
 from node.storage_engine.catalog import rows
 from tests.fakes.cluster_world import ClusterWorld, simulate
 
-SETTLED_S = 2.0  # until every drive has heard what was decided
+SETTLED_S = 2.0  # until every drive has the commit notification
 _ALL = drive_ops.Recount(1000)
 
 
@@ -29,7 +29,7 @@ async def usage(world: ClusterWorld, bucket: str = "bucket", at: int = 1) -> Buc
 
 
 async def listed(world: ClusterWorld, bucket: str) -> BucketUsage:
-    """The same by looking at everything."""
+    """Computes the usage from a listing."""
     page = await world.on(1, lambda o, d: o.list_versions(bucket, deadline=d))
     objects = [v.size for v in page.versions if v.is_latest and not v.is_marker]
     older = [v.size for v in page.versions if not v.is_latest and not v.is_marker]
@@ -52,8 +52,8 @@ async def versioned(world: ClusterWorld, name: str) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_counts_are_what_listings_show(seed: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_usage_matches_listings(seed: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         rng = random.Random(seed)
         await world.bucket("plain")
         await versioned(world, "kept")
@@ -79,7 +79,7 @@ def test_counts_are_what_listings_show(seed: int) -> None:
         await world.notice()
         await change(10)
         await agree()
-        await world.power_on(dark)  # its drives have the old counts
+        await world.power_on(dark)  # its counters are stale
         await agree()
         await world.repair()
         await agree()
@@ -94,11 +94,11 @@ def test_counts_are_what_listings_show(seed: int) -> None:
         assert total.objects == sum(each.objects for each in shown)
         assert total.older_bytes == sum(each.older_bytes for each in shown)
 
-    simulate(story, seed=seed)
+    simulate(scenario, seed=seed)
 
 
 def test_an_upload_counts_once_it_is_completed() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         upload = await world.on(
             1, lambda o, d: o.create_upload("bucket", "k", NewObject(), deadline=d)
@@ -121,23 +121,23 @@ def test_an_upload_counts_once_it_is_completed() -> None:
         await asyncio.sleep(SETTLED_S)
         assert await usage(world) == BucketUsage(objects=1, size_bytes=5000)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_drives_that_do_not_know_are_left_out_and_count_anew() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_drives_without_counters_are_ignored_and_recounted() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", b"12345")
         await asyncio.sleep(SETTLED_S)
         drives = [drive for node in world.up() for drive in node.drives]
-        for drive in drives[:8]:  # as a program from before there were tallies leaves them
+        for drive in drives[:8]:  # as a version without usage counters leaves them
             drive.catalog.tallies.doubt()
             drive.catalog.delete(rows.USAGE + b"bucket")
         assert await usage(world) == BucketUsage(objects=1, size_bytes=5)
         drives[8].catalog.tallies.doubt()
         with pytest.raises(QuorumLost, match="know how much"):
             await usage(world)
-        await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)  # the nodes hear of it
+        await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)  # until the next drive check
         failing = drives[0].disk
         failing.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Recount) else None
         for node in world.up():
@@ -145,11 +145,11 @@ def test_drives_that_do_not_know_are_left_out_and_count_anew() -> None:
         assert await usage(world) == BucketUsage(objects=1, size_bytes=5)
         assert [bool(drive.catalog.tallies.counted_s) for drive in drives] == [False] + [True] * 15
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_drive_that_counted_wrongly_mends_itself_and_says_so() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_recount_corrects_and_reports_wrong_counter() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", b"12345")
         await asyncio.sleep(SETTLED_S)
@@ -160,7 +160,7 @@ def test_a_drive_that_counted_wrongly_mends_itself_and_says_so() -> None:
         node.metrics.usage_corrected = corrected.append
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
         await world.spawn(node.life, node.engine.recounter.run_once())
-        assert not corrected  # none is due
+        assert not corrected  # no recount is due
         for drive in node.drives:
             drive.catalog.tallies.counted_s -= RECOUNT_EVERY_S
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
@@ -170,7 +170,7 @@ def test_a_drive_that_counted_wrongly_mends_itself_and_says_so() -> None:
             (drive_ops.UsageCounts(1, 5),)
         )
 
-    simulate(story)
+    simulate(scenario)
 
 
 async def limited(world: ClusterWorld, quota: Quota) -> None:
@@ -183,7 +183,7 @@ async def limited(world: ClusterWorld, quota: Quota) -> None:
 
 
 def test_a_write_beyond_the_quota_is_refused_before_its_body_is_read() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("a", bytes(600))
         await asyncio.sleep(SETTLED_S)
@@ -192,23 +192,24 @@ def test_a_write_beyond_the_quota_is_refused_before_its_body_is_read() -> None:
         with pytest.raises(CodedError, match="may hold 1000 bytes and has 600") as refused:
             await world.on(1, lambda o, d: o.put("bucket", "b", body, NewObject(), deadline=d))
         assert refused.value.code == "QuotaExceeded"
-        assert await body.readinto(memoryview(bytearray(600))) == 600  # nobody has taken it
-        await world.put("b", bytes(400))  # to the last byte
-        with pytest.raises(CodedError, match="has 1000"):  # this node's own writes count at once
+        assert await body.readinto(memoryview(bytearray(600))) == 600  # the body is unread
+        await world.put("b", bytes(400))  # reaches the quota exactly
+        # This node's own writes count immediately.
+        with pytest.raises(CodedError, match="has 1000"):
             await world.put("c", b"1")
         await world.delete("a")
-        await world.put("c", bytes(600))  # and so does the room that was made
+        await world.put("c", bytes(600))  # so do its deletes
         await limited(world, Quota(objects=2))
         with pytest.raises(CodedError, match="may hold 2 objects"):
             await world.put("d", b"")
         await limited(world, Quota())
         await world.put("d", bytes(5000))
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_quota_stops_nobody_while_nobody_knows_what_the_bucket_holds() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_quota_is_not_enforced_while_usage_is_unknown() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await limited(world, Quota(size_bytes=1))
         for node in world.up():
@@ -216,4 +217,4 @@ def test_a_quota_stops_nobody_while_nobody_knows_what_the_bucket_holds() -> None
                 drive.catalog.tallies.doubt()
         await world.put("a", b"12345")
 
-    simulate(story)
+    simulate(scenario)

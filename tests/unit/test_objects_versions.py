@@ -1,4 +1,4 @@
-"""Versioned buckets: nothing that was acknowledged is overwritten, and every version can be had and deleted."""
+"""Tests that versioned buckets keep every acknowledged version until it is deleted by id."""
 
 from __future__ import annotations
 
@@ -21,8 +21,7 @@ from node.model.listings import ListedVersion
 from node.model.objects import Conditions, NewObject
 from node.protocol import record as records
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import ClusterWorld, simulate
-from tests.unit.test_objects_everyday import content
+from tests.fakes.cluster_world import ClusterWorld, content, simulate
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
 
@@ -50,13 +49,13 @@ async def get(world: ClusterWorld, key: str, version: str = "", at: int = 2) -> 
 
 
 async def delete(world: ClusterWorld, key: str, version: str = "", at: int = 3) -> str:
-    """-> the id of the marker, or of the version that went."""
+    """Returns the id of the new delete marker or of the deleted version."""
     record = await world.on(at, lambda o, d: o.delete("bucket", key, version=version, deadline=d))
     return "" if record is None else record.version_id or "null"
 
 
 async def versions(world: ClusterWorld, **options: object) -> list[ListedVersion]:
-    """All of them, by pages of `limit`."""
+    """Returns all versions, across pages."""
     found: list[ListedVersion] = []
     after = {}
     while True:
@@ -71,7 +70,7 @@ async def versions(world: ClusterWorld, **options: object) -> list[ListedVersion
 
 @pytest.mark.parametrize("size", [0, SMALL, LARGE])
 def test_every_version_is_kept_until_it_is_deleted_by_its_id(size: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         first = content(size, 1)
         assert await put(world, "k", first) == "null"
@@ -85,7 +84,7 @@ def test_every_version_is_kept_until_it_is_deleted_by_its_id(size: int) -> None:
         listed = await versions(world)
         assert [one.version_id for one in listed] == ids[::-1]
         assert [one.is_latest for one in listed] == [True, False, False, False]
-        # the current one goes: the newest of the others takes its place
+        # Deleting the current version promotes the next newest.
         assert await delete(world, "k", ids[3]) == ids[3]
         assert await get(world, "k") == content(size, 3)
         assert await delete(world, "k", ids[1]) == ids[1]
@@ -100,11 +99,11 @@ def test_every_version_is_kept_until_it_is_deleted_by_its_id(size: int) -> None:
         census = await world.census()
         assert not census.short
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_delete_hides_and_its_marker_can_be_deleted() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await versioned(world)
         one = await put(world, "k", b"one")
@@ -127,11 +126,11 @@ def test_a_delete_hides_and_its_marker_can_be_deleted() -> None:
         await delete(world, "k", one)
         await world.on(1, lambda o, d: o.delete_bucket("bucket", deadline=d))
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_suspended_versioning_has_one_null_version() -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await put(world, "k", b"before")
         await versioned(world)
@@ -147,13 +146,13 @@ def test_suspended_versioning_has_one_null_version() -> None:
             (kept, False),
         ]
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_versions_stand_in_the_order_of_their_writes_though_clocks_go_back(
+def test_versions_keep_write_order_when_clock_goes_back(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         now = type(world.clock).now
         order = []
@@ -168,22 +167,22 @@ def test_versions_stand_in_the_order_of_their_writes_though_clocks_go_back(
         await delete(world, "k", order[3])
         assert await get(world, "k") == b"2"
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_node_that_remembers_the_old_state_overwrites_nothing() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_node_with_stale_versioning_state_overwrites_nothing() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
-        await put(world, "k", b"old", at=3)  # this node remembers a bucket without versions
+        await put(world, "k", b"old", at=3)  # this node caches the bucket as unversioned
         await versioned(world, at=1)
         await put(world, "k", b"new", at=3)
         assert await get(world, "k", "null") == b"old"
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_writers_at_the_same_time_lose_no_version() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_concurrent_writers_lose_no_version() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await versioned(world)
 
@@ -211,13 +210,13 @@ def test_writers_at_the_same_time_lose_no_version() -> None:
                 ),
             )
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_versions_that_are_deleted_at_the_same_time_stay_deleted() -> None:
+def test_concurrently_deleted_versions_stay_deleted() -> None:
     for moment in range(8):
 
-        async def story(world: ClusterWorld, moment: int = moment) -> None:
+        async def scenario(world: ClusterWorld, moment: int = moment) -> None:
             await world.bucket()
             await versioned(world)
             ids = [await put(world, "k", b"%d" % number) for number in range(4)]
@@ -229,11 +228,11 @@ def test_versions_that_are_deleted_at_the_same_time_stay_deleted() -> None:
             await asyncio.gather(*(later(n, version) for n, version in enumerate(ids[::-1])))
             assert await versions(world) == []
 
-        simulate(story)
+        simulate(scenario)
 
 
-def test_pages_of_versions_with_prefixes_go_on_where_they_ended() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_version_listing_pages_with_prefixes_and_delimiters() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await versioned(world)
         for key in ("a", "a/1", "a/2", "a0", "b/x", "c"):
@@ -256,11 +255,11 @@ def test_pages_of_versions_with_prefixes_go_on_where_they_ended() -> None:
             v.key for v in page.versions
         ]
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_an_older_version_can_be_described_anew() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_noncurrent_version_can_be_tagged() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await versioned(world)
         old, new = await put(world, "k", content(LARGE, 1)), await put(world, "k", b"new")
@@ -275,13 +274,13 @@ def test_an_older_version_can_be_described_anew() -> None:
         assert (await head(old)).tags == {"a": "b"} and (await head(new)).tags == {}
         assert await get(world, "k", old) == content(LARGE, 1)
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_power_off_at_any_moment_of_an_overwrite_leaves_each_version_once() -> None:
+def test_power_off_during_overwrite_keeps_each_version_once() -> None:
     for moment in range(0, 60, 4):
 
-        async def story(world: ClusterWorld, moment: int = moment) -> None:
+        async def scenario(world: ClusterWorld, moment: int = moment) -> None:
             await world.bucket()
             await versioned(world)
             first = await put(world, "k", content(SMALL, 1), at=2)
@@ -303,12 +302,12 @@ def test_a_power_off_at_any_moment_of_an_overwrite_leaves_each_version_once() ->
             assert first in ids and len(ids) == len(set(ids)) <= 2
             assert await get(world, "k") in (content(SMALL, 1), content(SMALL, 2))
 
-        simulate(story)
+        simulate(scenario)
 
 
 @pytest.mark.parametrize("delay", [0.0, 0.002, 0.004, 0.008, 0.016])
 def test_a_version_deleted_during_an_overwrite_stays_deleted(delay: float) -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await versioned(world)
         first = await put(world, "k", b"first")
@@ -319,4 +318,4 @@ def test_a_version_deleted_during_an_overwrite_stays_deleted(delay: float) -> No
         new = await writing
         assert {v.version_id for v in await versions(world)} == {first, new}
 
-    simulate(story)
+    simulate(scenario)

@@ -1,4 +1,4 @@
-"""A cluster grows by a pool, shrinks by one, and changes a node; power may fail at every write."""
+"""Tests of adding, draining and removing pools and of replacing a node."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ async def world() -> AsyncIterator[PoolWorld]:
     await world.close()
 
 
-async def test_listed_nodes_wait_and_say_what_to_do(world: PoolWorld) -> None:
+async def test_listed_nodes_wait_for_pool_add(world: PoolWorld) -> None:
     await world.step()
     assert world.node(5).forming.cluster is None
     assert "run `holdfast pool add`" in world.node(5).forming.waiting_for[0]
@@ -54,14 +54,14 @@ async def test_a_pool_joins_and_gets_its_share_when_it_serves(world: PoolWorld) 
     assert world.drives.format("node8:9002", 1).state is State.FORMED
 
 
-async def test_the_end_of_a_move_is_made_once_and_only_for_its_revision(world: PoolWorld) -> None:
+async def test_rebalance_ends_once_and_only_for_its_revision(world: PoolWorld) -> None:
     await world.node(1).pools.add(None, deadline=SOON)
     with pytest.raises(ClientError, match="not 1 with keys on the move"):
         await world.node(1).forming.end_of_move(1)
     await world.until("moving")
     with pytest.raises(ClientError, match="the placement has revision 1"):
         await world.node(1).forming.end_of_move(0)
-    for number in (1, 1, 7):  # again, and on another node, which comes to the same end
+    for number in (1, 1, 7):  # repeated, and on another node, with the same result
         await world.node(number).forming.end_of_move(1)
     assert world.node(1).cluster.matrix == world.node(7).cluster.matrix
     await world.until("")
@@ -83,7 +83,7 @@ async def _with_two_pools(world: PoolWorld) -> None:
     await world.until("")
 
 
-async def test_a_pool_is_drained_and_removed_and_numbers_stay(world: PoolWorld) -> None:
+async def test_drained_pool_is_removed_and_set_numbers_stay(world: PoolWorld) -> None:
     await _with_two_pools(world)
     with pytest.raises(ClientError, match="pool drain 1"):
         await world.node(5).pools.remove(0, deadline=SOON)
@@ -95,7 +95,7 @@ async def test_a_pool_is_drained_and_removed_and_numbers_stay(world: PoolWorld) 
     await world.until("")
     with pytest.raises(ClientError, match="only one that takes objects"):
         await world.node(5).pools.drain(1, force=False, deadline=SOON)
-    world.stop(1, 2, 3)  # an empty pool is needed by nobody
+    world.stop(1, 2, 3)  # an empty pool may be offline
     await world.node(5).pools.remove(0, deadline=SOON)
     await world.step()
     topology = world.node(8).topology
@@ -104,23 +104,23 @@ async def test_a_pool_is_drained_and_removed_and_numbers_stay(world: PoolWorld) 
     assert topology.home("bucket", "key").index == 1
     with pytest.raises(ClientError, match="there is no pool 1; there are 2"):
         await world.node(5).pools.drain(0, force=False, deadline=SOON)
-    # A node of the removed pool heard of it, and does not take itself for a member when it starts again.
+    # A node of the removed pool knows after a restart that it is not a member.
     world.start(4)
     await world.step()
     assert world.node(4).forming.cluster is None
     assert "taken out of the cluster" in world.node(4).forming.waiting_for[0]
 
 
-async def test_a_pool_is_not_drained_into_pools_without_room(world: PoolWorld) -> None:
+async def test_drain_needs_enough_free_space(world: PoolWorld) -> None:
     await _with_two_pools(world)
-    world.free_gib = 300  # of 1000 of each node
+    world.free_gib = 300  # of 1000 per node
     with pytest.raises(ClientError, match="holds up to 1400 GiB and the others have room for 600"):
         await world.node(1).pools.drain(0, force=False, deadline=SOON)
     await world.node(1).pools.drain(0, force=True, deadline=SOON)
     assert world.node(1).topology.weights == (0, 2000)
 
 
-async def test_nothing_begins_while_a_node_is_dark_or_lists_less(world: PoolWorld) -> None:
+async def test_pool_add_needs_all_nodes_online_with_the_same_volumes(world: PoolWorld) -> None:
     world.start(3, volumes=FIRST)
     await world.node(3).running
     with pytest.raises(ClientError, match="node3:9002 have another HOLDFAST_VOLUMES"):
@@ -133,7 +133,7 @@ async def test_nothing_begins_while_a_node_is_dark_or_lists_less(world: PoolWorl
     assert world.drives.content["node5:9002", 0] == b""
 
 
-async def test_a_node_that_goes_dark_holds_up_a_new_pool(world: PoolWorld) -> None:
+async def test_offline_node_delays_a_new_pool(world: PoolWorld) -> None:
     await world.node(1).pools.add(None, deadline=SOON)
     world.stop(3)
     for _ in range(3):
@@ -144,7 +144,7 @@ async def test_a_node_that_goes_dark_holds_up_a_new_pool(world: PoolWorld) -> No
     await world.until("moving")
 
 
-async def test_an_older_node_refuses_it_by_name_and_nothing_is_written(world: PoolWorld) -> None:
+async def test_older_node_blocks_pool_add(world: PoolWorld) -> None:
     before = dict(world.drives.content)
     world.node(2).level = 1
     with pytest.raises(ClientError, match="feature level 2, which node2:9002 lack"):
@@ -153,9 +153,7 @@ async def test_an_older_node_refuses_it_by_name_and_nothing_is_written(world: Po
 
 
 @pytest.mark.parametrize("writes", range(11))
-async def test_power_off_at_any_write_leaves_the_old_cluster_or_one_that_goes_on(
-    world: PoolWorld, writes: int
-) -> None:
+async def test_power_off_during_pool_add_is_atomic(world: PoolWorld, writes: int) -> None:
     world.drives.writes_left = writes
     died = False
     try:
@@ -176,7 +174,7 @@ async def test_power_off_at_any_write_leaves_the_old_cluster_or_one_that_goes_on
     assert len({node.cluster.matrix for node in world.living()}) == 1
 
 
-async def test_a_dead_node_is_replaced_by_one_of_another_name(world: PoolWorld) -> None:
+async def test_offline_node_is_replaced_under_another_name(world: PoolWorld) -> None:
     renamed = GROWN.replace("node{1...4}:9002/data/disk{1...2}", _listed(1, 2, 9, 4))
     world.drives.content |= {("node9:9002", drive): b"" for drive in range(2)}
     await _with_two_pools(world)
@@ -198,7 +196,7 @@ async def test_a_dead_node_is_replaced_by_one_of_another_name(world: PoolWorld) 
         await world.step()
     cluster = world.node(8).cluster
     assert cluster.pool.nodes == tuple(f"node{n}:9002" for n in (1, 2, 9, 4))
-    # Its drives are new ones in the old slots, under a new view of the set.
+    # Its drives get new ids in the old slots, and the erasure set gets a new view.
     assert cluster.drive_at("node9:9002", 0) != old.drive_at("node3:9002", 0)
     assert world.node(8).topology.sets[0].view == 2
 
@@ -207,7 +205,7 @@ def _listed(*numbers: int) -> str:
     return " ".join(f"node{n}:9002/data/disk{{1...2}}" for n in numbers)
 
 
-async def test_a_node_cannot_go_back_behind_what_the_cluster_uses(world: PoolWorld) -> None:
+async def test_feature_level_cannot_drop_below_what_the_cluster_uses(world: PoolWorld) -> None:
     settings = replace(world.node(2).settings, feature_level=1)
     check_against(settings, world.node(2).cluster)
     await world.node(1).pools.add(None, deadline=SOON)
@@ -215,7 +213,7 @@ async def test_a_node_cannot_go_back_behind_what_the_cluster_uses(world: PoolWor
         check_against(settings, world.node(1).cluster)
 
 
-async def test_what_is_shown_of_pools(world: PoolWorld) -> None:
+async def test_pool_status(world: PoolWorld) -> None:
     node = world.node(1)
 
     def states() -> list[tuple[int | None, str, float]]:
@@ -234,7 +232,7 @@ async def test_what_is_shown_of_pools(world: PoolWorld) -> None:
     assert states() == [(1, "empty", 0), (2, "active", 1)]
 
 
-async def test_a_lone_node_tells_those_of_a_later_pool_that_its_locks_can_be_had() -> None:
+async def test_single_node_publishes_that_its_lock_server_is_ready() -> None:
     told: dict[str, int] = {}
     membership: Any = SimpleNamespace(
         on_change=lambda _: None, states=lambda: (), publish=told.__setitem__

@@ -1,4 +1,4 @@
-"""Which drives that have forgotten are made new ones by themselves, and when their operator hears of one that waits."""
+"""Tests of when a rolled-back drive is rebuilt automatically and when it is reported as blocked."""
 
 from types import SimpleNamespace
 
@@ -16,7 +16,7 @@ class Log:
         pass
 
 
-def test_a_drive_that_waits_is_named_only_when_the_others_had_their_time():
+def test_blocked_rollback_recovery_is_reported_after_a_delay():
     online = {1, 2, 3}
     renewed = []
 
@@ -30,7 +30,7 @@ def test_a_drive_that_waits_is_named_only_when_the_others_had_their_time():
     )
     gate = SimpleNamespace(local_drives=lambda: [FORGETFUL, SOUND])
 
-    async def story():
+    async def scenario():
         clock = LoopClock()
         rollback_recovery = RollbackRecovery(cluster, gate, renew, clock, Log())
         await rollback_recovery.run_once()
@@ -44,4 +44,4 @@ def test_a_drive_that_waits_is_named_only_when_the_others_had_their_time():
         await rollback_recovery.run_once()
         assert not rollback_recovery.stuck and renewed == ["/a"]
 
-    run_virtual(story())
+    run_virtual(scenario())

@@ -1,4 +1,4 @@
-"""Uploads that ended in a power-off leave nothing for ever, and those under way are left alone."""
+"""Tests that the upload sweep removes what interrupted multipart uploads left, and keeps active uploads."""
 
 from __future__ import annotations
 
@@ -14,15 +14,14 @@ from node.model.objects import NewObject
 from node.objects.upload_records import UploadRecords
 from node.quorum.lookup import Lookup
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import TICKET_S, ClusterWorld, Dark, simulate
-from tests.unit.test_objects_everyday import content
+from tests.fakes.cluster_world import TICKET_S, ClusterWorld, Dark, content, simulate
 from tests.unit.test_objects_versions import versioned, versions
 
 DATA = content(40_000, 7)
 
 
 async def begin(world: ClusterWorld, key: str, bucket: str = "bucket") -> tuple[str, str]:
-    """-> (upload id, etag of its one part)."""
+    """Starts an upload with one part. Returns the upload id and the part's ETag."""
     info = await world.on(1, lambda o, d: o.create_upload(bucket, key, NewObject(), deadline=d))
     part = await world.on(
         3,
@@ -40,7 +39,7 @@ async def complete(world: ClusterWorld, key: str, upload: str, etag: str, at: in
 
 
 async def sweep(world: ClusterWorld) -> list[int]:
-    """What each node cleared away."""
+    """Runs the sweep on every node. Returns how many uploads each removed."""
     deadline = world.clock.monotonic() + TICKET_S
     return [
         await world.spawn(node.life, node.engine.upload_sweep.round(deadline=deadline))
@@ -54,13 +53,13 @@ async def uploads(world: ClusterWorld) -> list[str]:
 
 
 def files(world: ClusterWorld) -> int:
-    return sum(len(disk.files) for disks in world.disks.values() for disk in disks)
+    return sum(len(disk.files) for disk in world.all_disks())
 
 
-def test_a_completed_upload_whose_node_died_before_it_cleared_up(
+def test_completed_upload_is_swept_after_power_off(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         upload, etag = await begin(world, "k")
         with monkeypatch.context() as patched:
@@ -77,16 +76,16 @@ def test_a_completed_upload_whose_node_died_before_it_cleared_up(
         await world.repair()
         assert files(world) == 0, "no part keeps the data of a deleted object"
 
-    simulate(story)
+    simulate(scenario)
 
 
 async def _die(*_: object) -> None:
-    """The node has no power any more when it would clear up."""
+    """Skips the cleanup, as if the node had lost power."""
 
 
 @pytest.mark.parametrize("message", range(15, 60, 5))
-def test_an_abort_that_a_power_off_cuts_short(message: int) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_interrupted_abort_leaves_no_files(message: int) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         upload, _ = await begin(world, "k")
         await asyncio.sleep(5)
@@ -112,11 +111,11 @@ def test_an_abort_that_a_power_off_cuts_short(message: int) -> None:
         await world.repair()
         assert files(world) == 0
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_an_upload_under_way_is_left_alone() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_active_upload_is_kept() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await world.put("k", b"there before")
         upload, etag = await begin(world, "k")
@@ -129,27 +128,27 @@ def test_an_upload_under_way_is_left_alone() -> None:
         assert await world.get("k", at=2) == DATA
         assert await uploads(world) == ["other"]
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_uploads_of_a_bucket_that_is_gone() -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_uploads_of_deleted_bucket_are_swept() -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket("gone")
         upload, _ = await begin(world, "k", "gone")
         await world.on(2, lambda o, d: o.delete_bucket("gone", deadline=d))
-        world.power_off(2)  # before it swept the bucket's uploads
+        world.power_off(2)  # before it has removed the bucket's uploads
         await world.notice()
-        await asyncio.sleep(10)  # no node remembers the bucket
+        await asyncio.sleep(10)  # until the bucket caches expire
         assert sum(await sweep(world)) == 1
         await world.bucket("gone", at=3)
         with pytest.raises(NoSuchUpload):
             await world.on(4, lambda o, d: o.list_parts("gone", "k", upload, deadline=d))
 
-    simulate(story)
+    simulate(scenario)
 
 
 async def leftovers(world: ClusterWorld, monkeypatch: pytest.MonkeyPatch, *keys: str) -> None:
-    """Uploads that were completed at a node that died before it cleared them away."""
+    """Completes uploads without their cleanup."""
     begun = [(key, *await begin(world, key)) for key in keys]
     with monkeypatch.context() as patched:
         patched.setattr(UploadRecords, "end", _die)
@@ -157,8 +156,8 @@ async def leftovers(world: ClusterWorld, monkeypatch: pytest.MonkeyPatch, *keys:
             await complete(world, key, upload, etag, at=1)
 
 
-def test_one_key_that_cannot_be_read_keeps_no_other_upload(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_unreadable_key_blocks_no_other_upload(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await leftovers(world, monkeypatch, "a", "b", "c")
         locate = Lookup.locate
@@ -173,11 +172,11 @@ def test_one_key_that_cannot_be_read_keeps_no_other_upload(monkeypatch: pytest.M
             await sweep(world)
         assert await uploads(world) == ["a"]
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_more_uploads_than_one_round_has_time_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_sweep_resumes_across_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await leftovers(world, monkeypatch, *"abcdefgh")
         locate = Lookup.locate
@@ -195,15 +194,13 @@ def test_more_uploads_than_one_round_has_time_for(monkeypatch: pytest.MonkeyPatc
                 await world.spawn(node.life, node.engine.upload_sweep.round(deadline=until))
         assert await uploads(world) == []
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("dark", [False, True])
 @pytest.mark.parametrize("completed", [False, True])
-def test_an_upload_that_ended_is_in_no_list_when_the_answer_is_there(
-    completed: bool, dark: bool
-) -> None:
-    async def story(world: ClusterWorld) -> None:
+def test_finished_upload_is_unlisted_before_the_response(completed: bool, dark: bool) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         upload, etag = await begin(world, "k")
         if dark:
@@ -218,13 +215,13 @@ def test_an_upload_that_ended_is_in_no_list_when_the_answer_is_there(
             with pytest.raises(NoSuchUpload):
                 await world.on(at, lambda o, d: o.list_parts("bucket", "k", upload, deadline=d))
 
-    simulate(story)
+    simulate(scenario)
 
 
-def test_a_completion_that_cannot_end_its_upload_is_repeated_and_makes_one_version(
+def test_retried_completion_creates_one_version(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def story(world: ClusterWorld) -> None:
+    async def scenario(world: ClusterWorld) -> None:
         await world.bucket()
         await versioned(world)
         upload, etag = await begin(world, "k")
@@ -237,7 +234,7 @@ def test_a_completion_that_cannot_end_its_upload_is_repeated_and_makes_one_versi
         assert await uploads(world) == []
         assert await world.get("k", at=4) == DATA
 
-    simulate(story)
+    simulate(scenario)
 
 
 async def _refuse(*_: object) -> None:

@@ -1,4 +1,4 @@
-"""Nodes tell each other how far their drives had come, and vouch for each other's; in virtual time."""
+"""Tests of the watermark exchange between nodes and of the rollback check."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.fakes.virtual_time import LoopClock, run_virtual
 
 
 class Drive:
-    """One drive: what node.storage_engine.catalog.watermarks answers, in a few lines."""
+    """A minimal model of a drive's watermark logic."""
 
     def __init__(self, name: str) -> None:
         self.drive_id = name.encode().ljust(16)
@@ -42,7 +42,7 @@ class Drive:
         self.rollback_checked = False
 
     def rolled_back(self, number: int) -> None:
-        """An older copy, from its first opening."""
+        """Restores an older copy from the drive's first incarnation."""
         self.ends, self.incarnation, self.number = {1: number}, 99, number
         self.kept = Watermarks()
         self.rollback_checked = False
@@ -70,7 +70,7 @@ class Node:
     drive: Drive
     marks: RollbackCheck | None = None
     on: bool = True
-    old: bool = False  # a program that does not know the question
+    old: bool = False  # an older version without the watermark exchange
     asked: int = 0
     starts: int = 0
     task: asyncio.Task[None] | None = None
@@ -142,9 +142,9 @@ class World:
             node.drive.restarted()
 
 
-def in_virtual_time(story: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], None]:
+def in_virtual_time(scenario: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], None]:
     def test() -> None:
-        run_virtual(story())
+        run_virtual(scenario())
 
     return test
 
@@ -167,7 +167,7 @@ async def written(world: World, number: int) -> None:
 
 
 @in_virtual_time
-async def test_a_drive_that_lost_nothing_serves_within_a_moment() -> None:
+async def test_intact_drive_passes_quickly() -> None:
     world = await started()
     await written(world, 100)
     world.power_off("n1")
@@ -178,7 +178,7 @@ async def test_a_drive_that_lost_nothing_serves_within_a_moment() -> None:
 
 
 @in_virtual_time
-async def test_an_older_copy_is_never_vouched_for() -> None:
+async def test_rolled_back_drive_never_passes() -> None:
     world = await started()
     await written(world, 100)
     world.power_off("n1")
@@ -189,7 +189,7 @@ async def test_an_older_copy_is_never_vouched_for() -> None:
 
 
 @in_virtual_time
-async def test_what_is_remembered_outlives_the_power_of_all_nodes() -> None:
+async def test_watermarks_survive_cluster_power_off() -> None:
     world = await started()
     await written(world, 100)
     world.power_off(*world.nodes)
@@ -202,7 +202,7 @@ async def test_what_is_remembered_outlives_the_power_of_all_nodes() -> None:
 
 
 @in_virtual_time
-async def test_alone_a_node_waits_for_a_read_quorum() -> None:
+async def test_single_node_waits_for_read_quorum() -> None:
     world = await started()
     world.power_off(*world.nodes)
     world.power_on(world.nodes["n1"])
@@ -214,7 +214,7 @@ async def test_alone_a_node_waits_for_a_read_quorum() -> None:
 
 
 @in_virtual_time
-async def test_who_comes_later_and_remembers_more_is_listened_to() -> None:
+async def test_late_peer_with_higher_watermark_exposes_rollback() -> None:
     world = await started()
     await written(world, 100)
     world.power_off(*world.nodes)
@@ -223,7 +223,7 @@ async def test_who_comes_later_and_remembers_more_is_listened_to() -> None:
         world.power_on(world.nodes[name])
     await asyncio.sleep(5.0)
     assert world.nodes["n1"].drive.rollback_checked, "nobody who lives knows better"
-    await written(world, 300)  # more than it ever had
+    await written(world, 300)  # above its previous watermark
     world.power_on(world.nodes["n3"])
     await asyncio.sleep(2.0)
     assert world.nodes["n1"].drive.forgot and world.nodes["n2"].drive.forgot
@@ -231,14 +231,14 @@ async def test_who_comes_later_and_remembers_more_is_listened_to() -> None:
 
 
 @in_virtual_time
-async def test_an_older_program_and_one_that_is_never_ready_hold_nobody_up() -> None:
+async def test_older_or_stuck_peer_does_not_block_the_check() -> None:
     world = await started()
     world.power_off("n1", "n3")
     world.nodes["n2"].old = True
     stuck = world.nodes["n3"]
     world.power_on(stuck)
     assert stuck.marks is not None and stuck.task is not None
-    stuck.task.cancel()  # alive, and it never gets to ask its drive
+    stuck.task.cancel()  # online, but never queries its drive
     world.power_on(world.nodes["n1"])
     await asyncio.sleep(WATERMARK_PEER_TIMEOUT_S / 2)
     assert not world.nodes["n1"].drive.rollback_checked
@@ -247,7 +247,7 @@ async def test_an_older_program_and_one_that_is_never_ready_hold_nobody_up() -> 
 
 
 @in_virtual_time
-async def test_nobody_talks_where_nothing_is_written() -> None:
+async def test_idle_cluster_exchanges_no_watermarks() -> None:
     world = await started()
     await written(world, 100)
     before = sum(node.asked for node in world.nodes.values())
