@@ -13,7 +13,7 @@ from botocore.exceptions import ClientError
 
 from iam import directory, policies
 from iam.model import Directory
-from tests.fakes.cluster_world import ClusterWorld
+from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.s3_server import S3TestServer, client_of, listening
 
 MASTER_KEY = "main"  # that clients may name for SSE-KMS
@@ -92,7 +92,7 @@ def refused(call: Callable[..., Any], **arguments: Any) -> tuple[int, str]:
 
 
 @contextmanager
-def running(kind: type[ClusterWorld] = ClusterWorld) -> Iterator[OneNode]:
+def running(kind: type[InProcessCluster] = InProcessCluster) -> Iterator[OneNode]:
     with listening(S3TestServer(cluster=kind)) as server:
         server.in_loop(
             server.identity.changes.create_master_key(MASTER_KEY, deadline=server.deadline())

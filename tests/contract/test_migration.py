@@ -24,7 +24,7 @@ from node.migration.job import Task
 from node.protocol import record as records
 from node.runtime.http import HttpClient, HttpResponse
 from tests.conformance.one_node import OneNode, running
-from tests.fakes.cluster_world import ClusterWorld
+from tests.fakes.in_process_cluster import InProcessCluster
 
 SCOPE = {
     "type": "http", "scheme": "http", "method": "POST", "path": "/admin/v1/migrations", "query_string": b"",
@@ -36,7 +36,7 @@ KEPT = (
 )
 
 
-class Receiving(ClusterWorld):
+class Receiving(InProcessCluster):
     """It knows other endpoints."""
 
     replication_targets: dict[str, RemoteTargetConfig] = {}

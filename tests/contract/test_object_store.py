@@ -32,7 +32,7 @@ from node.objects.store import ObjectStore
 from node.protocol.record import Record
 from node.shards.bodies import BytesBody
 from tests.fakes.checksums import checksum
-from tests.fakes.cluster_world import simulate
+from tests.fakes.in_process_cluster import simulate
 
 Story = Callable[["Caller"], Awaitable[None]]
 

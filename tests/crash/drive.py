@@ -128,8 +128,8 @@ class CrashDrive(MemoryDrive):
         for answer in answers:
             answer()
         if let_go:
-            self._remains.add(let_go)()
-            asyncio.get_running_loop().call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._bury)
+            self._unlinks.add(let_go)()
+            asyncio.get_running_loop().call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._unlink_due)
         if self._unanswered:
             self._flush()
         else:
@@ -161,8 +161,8 @@ class CrashDrive(MemoryDrive):
         self.disk.engine.flush()
         let_go, self._let_go = self._let_go, []
         if let_go:
-            self._remains.add(let_go)()
-        for data_id in self._remains.due(all_of_them=True):
+            self._unlinks.add(let_go)()
+        for data_id in self._unlinks.due(all_of_them=True):
             if data_id not in self.stages:
                 self.disk.files.pop(data_id, None)
 

@@ -19,7 +19,7 @@ from tests.crash import story as _sizes
 from tests.crash.points import Back, Event, Point, Victim
 from tests.crash.story import Story
 from tests.crash.world import COORDINATOR, OTHER, CrashWorld, Meter
-from tests.fakes.cluster_world import TICKET_S, Dark, simulate_with
+from tests.fakes.in_process_cluster import REQUEST_TIMEOUT_S, NodePoweredOff, simulate_with
 
 QUIET_S = 5.0  # after it every flag is durable and nothing of the preparation is under way
 TAIL_S = 1.5  # what a request does behind its answer, with the last lazy flush
@@ -55,7 +55,7 @@ async def act(world: CrashWorld, story: Story) -> Outcome:
         promised = await story.act(world)
         outcome.acknowledged = True
         outcome.promised = promised or "new"
-    except Dark:
+    except NodePoweredOff:
         outcome.dark = True
     except HoldfastError as error:
         outcome.error = error
@@ -85,7 +85,7 @@ async def check(
     seen: checkers.Seen | None = None,
 ) -> None:
     """Everything that has to hold from here on, whoever comes back when."""
-    checkers.ended_in_time(outcome.took_s, TICKET_S)
+    checkers.ended_in_time(outcome.took_s, REQUEST_TIMEOUT_S)
     if seen is None:
         seen = _expected(story, point, outcome)
     if point is not None and point.back is Back.LATE and world.lit():
@@ -196,8 +196,8 @@ def crash_twice(story: Story, first: Point, second: Point, trace: Any = None) ->
             await _tolerant(_look_once(world, story, seen, number))
         await _tolerant(world.all_on())
         for node in world.up():
-            await _tolerant(world.spawn(node.life, node.engine.resolver.round()))
-            await _tolerant(world.spawn(node.life, node.engine.repairs.round()))
+            await _tolerant(world.spawn(node.process, node.engine.resolver.round()))
+            await _tolerant(world.spawn(node.process, node.engine.repairs.round()))
         other.counting = False
         await world.all_on()
         await check(world, story, None, outcome, seen)
@@ -218,7 +218,7 @@ async def _tolerant(work: Awaitable[object]) -> None:
     """Nodes lose power under it."""
     try:
         await work
-    except (Dark, Unavailable, TimeoutError):
+    except (NodePoweredOff, Unavailable, TimeoutError):
         return
     except asyncio.CancelledError:
         task = asyncio.current_task()

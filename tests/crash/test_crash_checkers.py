@@ -30,8 +30,8 @@ from tests.crash.run import crash, events_of
 from tests.crash.stories import STORIES
 from tests.crash.story import SMALL_NEW, SMALL_OLD, Story, object_seen
 from tests.crash.world import COORDINATOR, OTHER, CrashWorld
-from tests.fakes.cluster_world import Life
-from tests.unit.test_objects_everyday import content
+from tests.fakes.in_process_cluster import NodeProcess
+from tests.unit.test_objects_basic import content
 
 
 def moment(label: str, victim: Victim, name: str = "put-inline", nth: int = 0) -> Point:
@@ -62,12 +62,12 @@ def late_commits(world: CrashWorld, number: int) -> Callable[[], None]:
     deliver: Any = world.deliver
     held: list[tuple[Any, ...]] = []
 
-    def hold(life: Life, peer: str, method: Any, *rest: Any) -> asyncio.Future[bytes]:
-        if method.name == "COMMIT" and life.name == world.names[number - 1]:
-            held.append((life, peer, method, *rest))
+    def hold(process: NodeProcess, peer: str, method: Any, *rest: Any) -> asyncio.Future[bytes]:
+        if method.name == "COMMIT" and process.name == world.names[number - 1]:
+            held.append((process, peer, method, *rest))
             never: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
             return never
-        answer: asyncio.Future[bytes] = deliver(life, peer, method, *rest)
+        answer: asyncio.Future[bytes] = deliver(process, peer, method, *rest)
         return answer
 
     world.deliver = hold  # type: ignore[method-assign]

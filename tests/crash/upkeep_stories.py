@@ -152,7 +152,7 @@ async def _replace_a_drive(world: CrashWorld) -> None:
     await world.delete("gone", at=3)
     await asyncio.sleep(2)
     world.power_off(COORDINATOR)
-    await world.notice()
+    await world.detect_failures()
     await world.replace(COORDINATOR, 1)
 
 

@@ -18,7 +18,7 @@ from node.limits import DRIVE_STAGED_KEEP_S
 from node.peer_api.identity_broadcast import PeerBroadcast
 from tests.crash.drive import CrashDrive
 from tests.crash.points import Event, Kind, Point, Unsynced, Victim, When
-from tests.fakes.cluster_world import TICKET_S, ClusterWorld, FakeNode
+from tests.fakes.in_process_cluster import REQUEST_TIMEOUT_S, FakeNode, InProcessCluster
 
 COORDINATOR, OTHER = 2, 1  # the other one is the first that a reader at the coordinator asks
 _KEKS = Keks(own=(b"k" * 32,))  # deriving real ones takes a fifth of a second each
@@ -91,7 +91,7 @@ class _DriveWatch:
                 Kind.DRIVE, f"{label} on drive {self._index + 1}", tells
             ):
                 return False
-        return self._node.life.alive
+        return self._node.process.alive
 
     def after(self) -> None:
         for meter in self._world.meters:
@@ -149,7 +149,7 @@ class CrashNode(FakeNode):
             drive.fate = world.fate_of
 
 
-class CrashWorld(ClusterWorld):
+class CrashWorld(InProcessCluster):
     drive_type = CrashDrive
     node_type = CrashNode
 
@@ -191,14 +191,14 @@ class CrashWorld(ClusterWorld):
         victims = range(1, len(self.names) + 1) if point.victim is Victim.ALL else (number,)
         self.trace(f"power goes: {', '.join(self.names[n - 1] for n in victims)}")
         for victim in victims:
-            if self.node(victim).life.alive:
+            if self.node(victim).process.alive:
                 self.power_off(victim)
 
     def dark(self) -> list[int]:
-        return [n for n in range(1, len(self.names) + 1) if not self.node(n).life.alive]
+        return [n for n in range(1, len(self.names) + 1) if not self.node(n).process.alive]
 
     def lit(self) -> list[int]:
-        return [n for n in range(1, len(self.names) + 1) if self.node(n).life.alive]
+        return [n for n in range(1, len(self.names) + 1) if self.node(n).process.alive]
 
     async def all_on(self) -> None:
         """Lock servers recover together, so all are switched on before the first is waited for."""
@@ -212,9 +212,9 @@ class CrashWorld(ClusterWorld):
         """Repair on every node until no queue has anything; AssertionError with what is left."""
         for _ in range(rounds):
             for node in self.up():
-                await self.spawn(node.life, node.engine.resolver.round())
-                await self.spawn(node.life, node.engine.repairs.round())
-                await self.spawn(node.life, node.engine.rebuilder.run_once())
+                await self.spawn(node.process, node.engine.resolver.round())
+                await self.spawn(node.process, node.engine.repairs.round())
+                await self.spawn(node.process, node.engine.rebuilder.run_once())
             if not any(self.pending()) and not self.filling():
                 return
             await asyncio.sleep(2.0)
@@ -230,8 +230,8 @@ class CrashWorld(ClusterWorld):
     async def sweep_uploads(self) -> None:
         """Twice, as it works in pages; on every node, of which one has to do it."""
         for node in self.up() * 2:
-            deadline = self.clock.monotonic() + TICKET_S
-            await self.spawn(node.life, node.engine.upload_sweep.round(deadline=deadline))
+            deadline = self.clock.monotonic() + REQUEST_TIMEOUT_S
+            await self.spawn(node.process, node.engine.upload_sweep.round(deadline=deadline))
         await self.mend()
 
     def filling(self) -> bool:

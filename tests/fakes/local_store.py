@@ -12,14 +12,14 @@ from node.identity.service import Identity
 from node.model.buckets import BucketInfo
 from node.model.objects import ObjectReader
 from node.runtime.ports import Clock
-from tests.fakes.cluster_world import ClusterWorld
+from tests.fakes.in_process_cluster import InProcessCluster
 
 
 class LocalStore:
     """Forwards to the store of a one-node cluster, which starts on first use and stops with its event loop."""
 
     def __init__(
-        self, clock: Clock, identity: Identity, kind: type[ClusterWorld] = ClusterWorld
+        self, clock: Clock, identity: Identity, kind: type[InProcessCluster] = InProcessCluster
     ) -> None:
         self.cluster = kind(nodes=1, drives=1, clock=clock)
         self.cluster.disk(0).delay_s = 0.0

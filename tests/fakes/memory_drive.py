@@ -201,7 +201,7 @@ class MemoryDrive:
         self._touched: dict[bytes, float] = {}  # last write to each staged file
         self._wall = wall
         self._lazy: asyncio.TimerHandle | None = None
-        self._remains = DeferredUnlinks(self._owned, DRIVE_UNLINK_AFTER_S, time)
+        self._unlinks = DeferredUnlinks(self._owned, DRIVE_UNLINK_AFTER_S, time)
         self._waiting: list[Callable[[], None]] = []
         self.before_submit: Callable[[], bool] = lambda: True  # returns False to drop the request
         for data_id in list(disk.files):
@@ -304,18 +304,18 @@ class MemoryDrive:
         self.catalog.durable = self.catalog.written
         unlinks, self.catalog.unlinks = self.catalog.unlinks, []
         if unlinks:
-            self._remains.add(unlinks)()
+            self._unlinks.add(unlinks)()
             loop = asyncio.get_running_loop()
-            loop.call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._bury)
+            loop.call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._unlink_due)
 
     def _keep(self, op: drive_ops.ShardKeep) -> tuple[drive_ops.Reply, bool]:
-        self._remains.are_read(op.data_ids)
-        asyncio.get_running_loop().call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._bury)
+        self._unlinks.are_read(op.data_ids)
+        asyncio.get_running_loop().call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._unlink_due)
         return drive_ops.Done(), False
 
-    def _bury(self) -> None:
+    def _unlink_due(self) -> None:
         if self.running:
-            for data_id in self._remains.due():
+            for data_id in self._unlinks.due():
                 if data_id not in self.stages:
                     self.disk.files.pop(data_id, None)
 

@@ -29,7 +29,7 @@ from node.runtime.http import fetch
 from node.runtime.system import SystemClock, SystemRng
 from node.s3.app import S3App, create_app
 from node.s3.errors import refusal
-from tests.fakes.cluster_world import ClusterWorld
+from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.local_store import LocalStore
 from tests.fakes.response_schema import check_response
 from tests.unit import identity_world
@@ -123,7 +123,9 @@ class S3TestServer:
     """One node's S3 application and its parts. Use `listening` to serve it."""
 
     def __init__(
-        self, settings: FakeSettings | None = None, cluster: type[ClusterWorld] = ClusterWorld
+        self,
+        settings: FakeSettings | None = None,
+        cluster: type[InProcessCluster] = InProcessCluster,
     ) -> None:
         self.clock, self.rng = SystemClock(), SystemRng()
         self.iam_clock = ShiftedClock()

@@ -9,7 +9,7 @@ from node import limits
 from node.buckets.access_log import TARGET, AccessLog, PartitionDateSource, Target, target_setting
 from node.errors import NoSuchBucket, QuorumLost
 from node.model.buckets import BucketInfo
-from tests.fakes.cluster_world import ClusterWorld, Notes, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, NullMetrics, simulate
 from tests.fakes.virtual_time import LoopClock, SeededRng, run_virtual
 
 SETTINGS = {TARGET: target_setting(Target("logs", "photos/"))}
@@ -22,7 +22,7 @@ class Receiver:
         self.objects: dict[str, bytes] = {}
         self.failure: Exception | None = None
         self.dropped = 0
-        notes = Notes()
+        notes = NullMetrics()
         notes.access_lines_dropped = self._dropped  # type: ignore[attr-defined]
         self.log = AccessLog(self._put, LoopClock(), SeededRng(1), notes, notes)
 
@@ -116,7 +116,7 @@ def test_lines_are_retried_and_dropped_beyond_the_buffer_limit() -> None:
 
 
 def test_node_delivers_lines_to_target_bucket() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket("photos")
         await world.bucket("logs")
         await world.on(
@@ -128,14 +128,14 @@ def test_node_delivers_lines_to_target_bucket() -> None:
         objects = world.node(1).objects
         objects.log_access("photos", lambda info: f"{info.name} was asked")
         objects.log_access("logs", lambda _: "it has no log itself")
-        await world.spawn(world.node(1).life, objects.cases.access_log.deliver(everything=True))
+        await world.spawn(world.node(1).process, objects.cases.access_log.deliver(everything=True))
         [key] = await world.keys(at=2, bucket="logs")
         assert await world.get(key, at=3, bucket="logs") == b"photos was asked\n"
         await world.delete(key, bucket="logs")
         await world.on(1, lambda o, d: o.delete_bucket("logs", deadline=d))
         await world.on(1, lambda o, d: o.create_bucket("logs", "somebody else", deadline=d))
         objects.log_access("photos", lambda info: f"{info.name} was asked")
-        await world.spawn(world.node(1).life, objects.cases.access_log.deliver(everything=True))
+        await world.spawn(world.node(1).process, objects.cases.access_log.deliver(everything=True))
         assert await world.keys(bucket="logs") == []
 
     simulate(scenario)

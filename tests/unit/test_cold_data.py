@@ -16,9 +16,9 @@ from node.model.objects import ByteRange
 from node.object_jobs import cold_storage, cold_transfer
 from node.objects import cold_reader as cold_reading
 from node.runtime.http import HttpResponse
-from tests.fakes.cluster_world import content, simulate_with
-from tests.unit.test_objects_moving import move
-from tests.unit.test_objects_replication import TO_COPY, Mirrored
+from tests.fakes.in_process_cluster import content, simulate_with
+from tests.unit.test_objects_rebalance import move
+from tests.unit.test_objects_replication import TO_COPY, ReplicatingCluster
 
 DAY_S, GRACE_S = 400.0, 300.0
 THERE = "archive"
@@ -32,7 +32,7 @@ BLOCK = MIB // 2
 LARGE = content(2 * MIB + 17)
 
 
-class Archiving(Mirrored):
+class Archiving(ReplicatingCluster):
     """A cluster that uses one of its own buckets as cold storage."""
 
     day_s = DAY_S
@@ -50,7 +50,7 @@ class Archiving(Mirrored):
         for _ in range(turns):
             for node in self.up():
                 for turn in (node.engine.lifecycle.run_once, node.engine.cold.run_once):
-                    await asyncio.wait({self.spawn(node.life, turn())})
+                    await asyncio.wait({self.spawn(node.process, turn())})
             await asyncio.sleep(DAY_S / 15)
 
     async def record(self, key: str = "k", version: str = "") -> Any:
@@ -124,8 +124,8 @@ def test_power_off_during_transition_loses_and_leaks_nothing(moment: int) -> Non
         await world.begin()
         await world.write("k", LARGE)
         await world.midnight()
-        await world.cut_short(1, moment, world.node(1).engine.lifecycle.run_once())
-        assert not world.node(1).life.alive, "it was done before"
+        await world.crash_during(1, moment, world.node(1).engine.lifecycle.run_once())
+        assert not world.node(1).process.alive, "it was done before"
         assert await world.get("k", at=2) == LARGE
         await world.power_on(1)
         await world.midnight()
@@ -183,11 +183,11 @@ def test_cold_data_referenced_only_by_offline_drives_is_kept(nodes: int) -> None
         await world.write("k", LARGE)
         await world.midnight()
         await asyncio.wait(
-            {world.spawn(world.node(1).life, world.node(1).engine.lifecycle.run_once())}
+            {world.spawn(world.node(1).process, world.node(1).engine.lifecycle.run_once())}
         )
         assert world.told
         world.lose = lambda sender, target, what: False
-        await world.notice()
+        await world.detect_failures()
         await asyncio.sleep(GRACE_S)
         await world.midnight()
         await world.work()
@@ -325,7 +325,7 @@ def test_overwrite_survives_expiry_of_restored_copy() -> None:
         await world.on(1, lambda o, d: o.restore("bucket", "k", "null", until_s, deadline=d))
         await world.midnight()
         world.armed = True
-        await world.spawn(world.node(1).life, world.node(1).engine.cold.run_once())
+        await world.spawn(world.node(1).process, world.node(1).engine.cold.run_once())
         assert not world.armed
         assert await world.get("k") == LARGE[::-1]
 
@@ -373,7 +373,7 @@ def test_a_version_does_not_expire_before_it_is_replicated() -> None:
         await world.work()
         assert await versions("bucket") == [False, False]
         assert world.node(1).engine.lifecycle.status.protected == 2
-        await world.turns()
+        await world.run_delivery()
         await world.midnight()
         await world.work()
         assert await versions("copy") == [False, False]
@@ -391,7 +391,7 @@ def test_cold_objects_survive_rebalance() -> None:
         await world.midnight()
         await world.work()
         assert await world.get("k0") == LARGE
-        world.place(0, 1)
+        world.set_weights(0, 1)
         await move(world)
         await asyncio.sleep(GRACE_S)
         await world.midnight()

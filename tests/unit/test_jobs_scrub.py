@@ -10,17 +10,17 @@ import pytest
 from node.limits import DRIVE_STATE_CHECK_S, MIB, SCRUB_EVERY_S
 from node.protocol import drive_ops
 from node.storage_engine.catalog import rows
-from tests.fakes.cluster_world import ClusterWorld, content, simulate
-from tests.unit.test_objects_faults import rot_file, rot_inline
+from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
+from tests.unit.test_objects_faults import corrupt_file, corrupt_inline
 
 
-async def taken_in(world: ClusterWorld) -> None:
+async def taken_in(world: InProcessCluster) -> None:
     """Lets the scrubber register every drive. The first pass is due SCRUB_EVERY_S later."""
     await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
     await scrub(world)
 
 
-async def due(world: ClusterWorld) -> None:
+async def due(world: InProcessCluster) -> None:
     """Backdates the last pass so that the next is due."""
     for node in world.up():
         for drive in node.drives:
@@ -31,25 +31,25 @@ async def due(world: ClusterWorld) -> None:
             scrubber.states[drive.disk.drive_id] = past
 
 
-async def scrub(world: ClusterWorld, *numbers: int) -> None:
+async def scrub(world: InProcessCluster, *numbers: int) -> None:
     nodes = [world.node(number) for number in numbers] or world.up()
     for node in nodes:
-        await world.spawn(node.life, node.engine.scrubber.run_once())
+        await world.spawn(node.process, node.engine.scrubber.run_once())
 
 
-def finds(world: ClusterWorld) -> Counter[str]:
+def finds(world: InProcessCluster) -> Counter[str]:
     found: Counter[str] = Counter()
     for node in world.up():
         node.metrics.scrub_fault = lambda reason: found.update([reason])
     return found
 
 
-def states(world: ClusterWorld) -> list[drive_ops.ScrubState]:
+def states(world: InProcessCluster) -> list[drive_ops.ScrubState]:
     return [drive.catalog.scrub for node in world.up() for drive in node.drives]
 
 
 def test_nothing_is_read_before_a_pass_is_due() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(2 * MIB))
         await taken_in(world)
@@ -66,7 +66,7 @@ def test_nothing_is_read_before_a_pass_is_due() -> None:
 
 
 def test_unread_corruption_is_found_counted_and_repaired() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("large", content(3 * MIB))
         for number in range(8):
@@ -74,8 +74,8 @@ def test_unread_corruption_is_found_counted_and_repaired() -> None:
         await world.repair()
         await taken_in(world)
         found = finds(world)
-        rot_file(world.disk(3))
-        rot_inline(world, world.disk(9), "small1")
+        corrupt_file(world.disk(3))
+        corrupt_inline(world, world.disk(9), "small1")
         disk = world.disk(14)
         disk.files.pop(next(iter(disk.files)))
         row = rows.REGISTER + b"bucket\0small2"
@@ -104,7 +104,7 @@ def test_unread_corruption_is_found_counted_and_repaired() -> None:
 
 
 def test_pass_resumes_after_power_off() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for number in range(30):
             await world.put(f"k{number:02}", content(3 * MIB, number))
@@ -135,7 +135,7 @@ def test_pass_resumes_after_power_off() -> None:
         first = scans[0]
         await asyncio.sleep(2)  # until the lazy sync
         world.power_off(2)
-        await world.notice()
+        await world.detect_failures()
         await world.power_on(2)
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
         world.disk(4).delay_s = 0.0005
@@ -151,7 +151,7 @@ def test_pass_resumes_after_power_off() -> None:
 
 
 def test_failing_drive_does_not_block_the_others() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(2 * MIB))
         await taken_in(world)
@@ -175,7 +175,7 @@ def test_failing_drive_does_not_block_the_others() -> None:
 def test_scrub_is_throttled_under_client_load(busy: bool) -> None:
     took: dict[bool, float] = {}
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for number in range(4):
             await world.put(f"k{number}", content(2 * MIB))
@@ -195,7 +195,7 @@ def test_scrub_is_throttled_under_client_load(busy: bool) -> None:
 
 
 def test_file_of_overwritten_version_is_no_fault() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(2 * MIB))
         await world.repair()

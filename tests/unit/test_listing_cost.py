@@ -13,7 +13,7 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.storage_engine.catalog import rows
-from tests.fakes.cluster_world import ClusterWorld, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, simulate
 from tests.fakes.memory_drive import Disk, MemoryCursor
 
 READ_QUORUM = 8
@@ -22,7 +22,7 @@ READ_QUORUM = 8
 class Cost:
     """Counts rows read and scan operations from its creation on."""
 
-    def __init__(self, world: ClusterWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+    def __init__(self, world: InProcessCluster, monkeypatch: pytest.MonkeyPatch) -> None:
         self.rows = self.scans = 0
         item = MemoryCursor.item
 
@@ -38,12 +38,12 @@ class Cost:
             disk.seen = seen
 
 
-def disks(world: ClusterWorld) -> list[Disk]:
+def disks(world: InProcessCluster) -> list[Disk]:
     return [disk for of_node in world.disks.values() for disk in of_node]
 
 
 def fill(
-    world: ClusterWorld,
+    world: InProcessCluster,
     bucket: str,
     keys: Iterable[str],
     *,
@@ -71,7 +71,7 @@ def fill(
         disk.engine.flush()
 
 
-async def page(world: ClusterWorld, *, delimiter: str = "", after: str = "") -> Listing:
+async def page(world: InProcessCluster, *, delimiter: str = "", after: str = "") -> Listing:
     return await world.on(
         1, lambda o, d: o.list_objects("bucket", delimiter=delimiter, after=after, deadline=d)
     )
@@ -80,7 +80,7 @@ async def page(world: ClusterWorld, *, delimiter: str = "", after: str = "") -> 
 def test_delimiter_listing_skips_keys_under_common_prefixes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         fill(world, "bucket", [f"{group}/{n:05}" for group in "abc" for n in range(3000)] + ["d"])
         cost = Cost(world, monkeypatch)
@@ -94,7 +94,7 @@ def test_delimiter_listing_skips_keys_under_common_prefixes(
 
 
 def test_page_reads_only_its_own_keys(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         fill(world, "bucket", [f"{n:05}" for n in range(2 * MAX_LIST_KEYS + 1)])
         after: str | None = ""
@@ -115,7 +115,7 @@ def test_page_reads_only_its_own_keys(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_keys_in_doubt_on_one_node_need_no_lookup() -> None:
     """A power-off can leave thousands of keys in doubt on a drive; a lookup for each would take minutes."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         keys = [f"{n:03}" for n in range(200)]
         fill(world, "bucket", keys, undecided_at=world.disks[world.names[0]])
@@ -134,7 +134,7 @@ def test_keys_in_doubt_on_one_node_need_no_lookup() -> None:
 def test_drives_send_large_records_in_small_pages() -> None:
     """A thousand multipart records would exceed the RPC message size."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         keys = [f"{n:02}" for n in range(20)]
         record_bytes = SCAN_PAGE_BYTES // 4

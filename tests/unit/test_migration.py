@@ -14,18 +14,18 @@ from node.errors import Unavailable
 from node.migration.job import Task, queue_task, unverified_reason
 from node.migration.source_versions import SourceVersion, with_sort_keys
 from node.runtime.http import HttpResponse
-from tests.fakes.cluster_world import content, simulate_with
-from tests.fakes.moving_world import HERE, SOURCE, Moving, copied
+from tests.fakes.in_process_cluster import content, simulate_with
+from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster, copied
 
 PLAIN = {"content-type": "binary/octet-stream"}  # the S3 API's default
 
 
-def run(scenario: Callable[[Moving], Awaitable[None]]) -> None:
-    simulate_with(Moving, scenario)  # type: ignore[arg-type]
+def run(scenario: Callable[[MigratingCluster], Awaitable[None]]) -> None:
+    simulate_with(MigratingCluster, scenario)  # type: ignore[arg-type]
 
 
 def test_versions_keep_their_order_and_ids() -> None:
-    async def scenario(world: Moving) -> None:
+    async def scenario(world: MigratingCluster) -> None:
         await world.source(versioning="Enabled")
         await world.begin(versioning="Enabled")
         for number in range(3):
@@ -44,7 +44,7 @@ def test_versions_keep_their_order_and_ids() -> None:
 
 
 def test_unversioned_bucket_keeps_timestamps_and_client_changes() -> None:
-    async def scenario(world: Moving) -> None:
+    async def scenario(world: MigratingCluster) -> None:
         await world.source()
         for key in ("deleted", "old", "same"):
             await world.write(key, key.encode(), to=SOURCE)
@@ -62,7 +62,7 @@ def test_unversioned_bucket_keeps_timestamps_and_client_changes() -> None:
 
 
 def test_power_off_neither_loses_nor_duplicates_versions() -> None:
-    async def scenario(world: Moving) -> None:
+    async def scenario(world: MigratingCluster) -> None:
         await world.source(versioning="Enabled")
         for number in range(12):
             await world.write(f"k{number % 4}", content(50 + number), to=SOURCE)
@@ -70,8 +70,8 @@ def test_power_off_neither_loses_nor_duplicates_versions() -> None:
         await world.begin(versioning="Enabled")
         for moment in (40, 160):
             turn = world.node(1).engine.migration.worker.run_once()
-            await world.cut_short(1, moment, turn)
-            assert not world.node(1).life.alive, "it was done before"
+            await world.crash_during(1, moment, turn)
+            assert not world.node(1).process.alive, "it was done before"
             await world.power_on(1)
         job = await world.work(copied)
         assert await world.versions(HERE) == await world.versions(SOURCE)
@@ -82,7 +82,7 @@ def test_power_off_neither_loses_nor_duplicates_versions() -> None:
 
 
 def test_throttling_source_is_retried() -> None:
-    async def scenario(world: Moving) -> None:
+    async def scenario(world: MigratingCluster) -> None:
         await world.source()
         await world.write("a", to=SOURCE)
         await world.begin()
@@ -98,7 +98,7 @@ def test_throttling_source_is_retried() -> None:
 
 
 def test_source_timeout_is_reported_and_retried() -> None:
-    class Slow(Moving):
+    class Slow(MigratingCluster):
         lag_s = 0.0
 
         async def request(self, *what: Any, **how: Any) -> HttpResponse:
@@ -120,7 +120,7 @@ def test_source_timeout_is_reported_and_retried() -> None:
 
 
 def test_object_changed_during_copy_is_copied_next_round() -> None:
-    async def scenario(world: Moving) -> None:
+    async def scenario(world: MigratingCluster) -> None:
         await world.source()
         for key in ("a", "b"):
             await world.write(key, to=SOURCE)
@@ -139,7 +139,7 @@ def test_object_changed_during_copy_is_copied_next_round() -> None:
 
 
 def test_final_round_applies_source_deletes_and_overwrites() -> None:
-    async def scenario(world: Moving) -> None:
+    async def scenario(world: MigratingCluster) -> None:
         await world.source()
         for key in ("deleted", "changed", "mine"):
             await world.write(key, to=SOURCE)
@@ -162,7 +162,7 @@ def test_final_round_applies_source_deletes_and_overwrites() -> None:
 
 
 def test_suspended_bucket_keeps_its_null_version() -> None:
-    async def scenario(world: Moving) -> None:
+    async def scenario(world: MigratingCluster) -> None:
         await world.source(versioning="Enabled")
         for number in range(2):
             await world.write("a", content(10 + number), to=SOURCE)
@@ -187,7 +187,7 @@ def test_suspended_bucket_keeps_its_null_version() -> None:
 def test_source_changes_apply_again_after_rollback(settings: dict[str, str]) -> None:
     """Clients switch to the cluster, back to the source, and to the cluster again."""
 
-    async def scenario(world: Moving) -> None:
+    async def scenario(world: MigratingCluster) -> None:
         await world.source(**settings)
         for key in ("mine", "old", "removed"):
             await world.write(key, key.encode(), to=SOURCE)
@@ -214,7 +214,7 @@ def test_source_changes_apply_again_after_rollback(settings: dict[str, str]) -> 
 
 
 def test_interrupted_rollback_resumes() -> None:
-    async def scenario(world: Moving) -> None:
+    async def scenario(world: MigratingCluster) -> None:
         await world.source()
         await world.write("old", to=SOURCE)
         await world.begin()
@@ -225,8 +225,8 @@ def test_interrupted_rollback_resumes() -> None:
         await book.change(HERE, lambda job: queue_task(job, Task.BACK), deadline=1e9)
         for moment in (30, 90):
             await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
-            await world.cut_short(1, moment, world.node(1).engine.migration.worker.run_once())
-            assert not world.node(1).life.alive, "it was done before"
+            await world.crash_during(1, moment, world.node(1).engine.migration.worker.run_once())
+            assert not world.node(1).process.alive, "it was done before"
             await world.power_on(1)
         job = await world.work(lambda job: Task.BACK in job.reports)
         assert job.paused and not job.whole, "clients write there again"
@@ -241,7 +241,7 @@ def test_interrupted_rollback_resumes() -> None:
 def test_client_write_survives_finishing_the_migration() -> None:
     """In an unversioned bucket, a deleted key has a marker until the migration finishes."""
 
-    async def scenario(world: Moving) -> None:
+    async def scenario(world: MigratingCluster) -> None:
         await world.source()
         for key in ("a", "b"):
             await world.write(key, to=SOURCE)
@@ -269,7 +269,7 @@ def test_client_write_survives_finishing_the_migration() -> None:
 def test_empty_source_listing_deletes_nothing() -> None:
     """A source with an unmounted drive looks like this."""
 
-    async def scenario(world: Moving) -> None:
+    async def scenario(world: MigratingCluster) -> None:
         await world.source()
         await world.write("a", to=SOURCE)
         await world.begin()
@@ -285,7 +285,7 @@ def test_empty_source_listing_deletes_nothing() -> None:
 
 
 def test_interrupted_start_leaks_and_hides_nothing() -> None:
-    async def scenario(world: Moving) -> None:
+    async def scenario(world: MigratingCluster) -> None:
         await world.source()
         await world.write("a", to=SOURCE)
         await world.begin()
@@ -308,7 +308,7 @@ def test_interrupted_start_leaks_and_hides_nothing() -> None:
             assert world.clock.monotonic() < end
             for node in world.up():
                 await asyncio.wait(
-                    {world.spawn(node.life, node.engine.migration.worker.run_once())}
+                    {world.spawn(node.process, node.engine.migration.worker.run_once())}
                 )
             await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
 
@@ -316,7 +316,7 @@ def test_interrupted_start_leaks_and_hides_nothing() -> None:
 
 
 def test_source_outage_keeps_counters_exact() -> None:
-    async def scenario(world: Moving) -> None:
+    async def scenario(world: MigratingCluster) -> None:
         await world.source()
         for number in range(5):
             await world.write(f"k{number}", to=SOURCE)

@@ -19,7 +19,7 @@ from node.model.objects import Conditions, DeleteResult, Deletion
 from node.model.protection import ObjectLocked
 from node.protocol.drive_ops import CommitCopy, DriveFault
 from node.protocol.record import Kind, Record
-from tests.fakes.cluster_world import ClusterWorld, Dark, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, content, simulate
 from tests.unit.test_objects_lock import hold, locked_bucket
 from tests.unit.test_objects_versions import get, put, versioned, versions
 
@@ -28,13 +28,13 @@ def names(count: int) -> list[str]:
     return [f"k{number:04}" for number in range(count)]
 
 
-async def fill(world: ClusterWorld, keys: Sequence[str], size: int = 100) -> None:
+async def fill(world: InProcessCluster, keys: Sequence[str], size: int = 100) -> None:
     for number, key in enumerate(keys):
         await world.put(key, content(size, number), at=1 + number % 4)
 
 
 async def delete_all(
-    world: ClusterWorld, deletions: Sequence[Deletion], at: int = 2
+    world: InProcessCluster, deletions: Sequence[Deletion], at: int = 2
 ) -> list[DeleteResult]:
     return await world.on(at, lambda o, d: o.delete_all("bucket", deletions, deadline=d))
 
@@ -48,12 +48,12 @@ def kinds(outcomes: Sequence[DeleteResult]) -> Counter[object]:
     return Counter(o.kind if isinstance(o, Record) else o and type(o) for o in outcomes)
 
 
-async def everywhere_gone(world: ClusterWorld) -> None:
+async def everywhere_gone(world: InProcessCluster) -> None:
     for node in world.up():
         assert await world.keys(at=world.names.index(node.name) + 1) == []
 
 
-def verbs_heard(world: ClusterWorld) -> set[str | None]:
+def verbs_heard(world: InProcessCluster) -> set[str | None]:
     """Returns a set that collects the names of the drive operations that nodes receive from now on."""
     said: set[str | None] = set()
     for node in world.up():
@@ -68,7 +68,7 @@ def verbs_heard(world: ClusterWorld) -> set[str | None]:
 
 
 def test_batch_uses_few_messages_that_every_release_supports() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         keys = names(GROUP_DELETE_KEYS + 50)
         await fill(world, keys)
@@ -89,7 +89,7 @@ def test_batch_uses_few_messages_that_every_release_supports() -> None:
 
 @pytest.mark.parametrize("size", [100, MIB + 1])
 def test_markers_hide_versions_and_ids_delete_them(size: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await versioned(world)
         keys = names(12)
@@ -123,7 +123,7 @@ def test_markers_hide_versions_and_ids_delete_them(size: int) -> None:
     simulate(scenario)
 
 
-def calls(world: ClusterWorld) -> Counter[str]:
+def calls(world: InProcessCluster) -> Counter[str]:
     """Counts messages by type from now on."""
     sent: Counter[str] = Counter()
     world.on_send = lambda sender, target, what: sent.update((what,))
@@ -132,7 +132,7 @@ def calls(world: ClusterWorld) -> Counter[str]:
 
 @pytest.mark.parametrize("size", [100, MIB + 1])
 def test_older_versions_are_promoted_in_a_batch(size: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await versioned(world)
         keys = names(25)
@@ -159,7 +159,7 @@ def test_older_versions_are_promoted_in_a_batch(size: int) -> None:
 
 
 def test_markers_replace_null_versions_when_suspended() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await put(world, "null below", b"null")
         await versioned(world)
@@ -189,7 +189,7 @@ def test_markers_replace_null_versions_when_suspended() -> None:
 def test_concurrent_identical_deletes_all_succeed(
     with_versions: bool,
 ) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         if with_versions:
             await versioned(world)
@@ -209,7 +209,7 @@ def test_concurrent_identical_deletes_all_succeed(
 
 
 def test_conditions_are_evaluated_per_key() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         etags = {key: await world.put(key, key.encode()) for key in ("a", "b", "c")}
         outcomes = await delete_all(
@@ -231,7 +231,7 @@ def test_conditions_are_evaluated_per_key() -> None:
 def test_version_ids_in_unversioned_bucket() -> None:
     """As in a single delete, only the null version exists."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await fill(world, ["a", "b"])
         wanted = [Deletion(key="a", version="f" * 48), Deletion(key="b", version="null")]
@@ -243,7 +243,7 @@ def test_version_ids_in_unversioned_bucket() -> None:
 
 
 def test_delete_waits_for_unresponsive_lock_servers() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await fill(world, names(3))
         silent = {world.names[2], world.names[3]}
@@ -257,7 +257,7 @@ def test_delete_waits_for_unresponsive_lock_servers() -> None:
 
 
 def test_protected_version_does_not_block_the_others() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await locked_bucket(world)
         await put(world, "k", b"older")
         held = await put(world, "k", b"held")
@@ -272,11 +272,11 @@ def test_protected_version_does_not_block_the_others() -> None:
 
 
 def test_locked_key_does_not_block_the_others() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         keys = names(8)
         await fill(world, keys)
-        owner = Owner(world.names[3], world.node(4).life.incarnation, 99)
+        owner = Owner(world.names[3], world.node(4).process.incarnation, 99)
         for node in world.up():
             asked = Acquire((f"object:bucket/{keys[5]}",), LockMode.WRITE, owner, 1.0)
             node.engine.locks.table.acquire(asked, asyncio.get_running_loop().time())
@@ -293,7 +293,7 @@ def test_locked_key_does_not_block_the_others() -> None:
 def test_concurrent_writes_are_not_lost(seed: int) -> None:
     """A write acknowledged after the deletes survives, and all nodes agree on every key."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         keys = names(20)
         await fill(world, keys)
@@ -323,7 +323,7 @@ def test_concurrent_writes_are_not_lost(seed: int) -> None:
 def test_member_power_off_during_batch_delete(message: int, with_versions: bool) -> None:
     """The other nodes form a quorum, and every reported outcome is true."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         if with_versions:
             await versioned(world)
@@ -335,7 +335,7 @@ def test_member_power_off_during_batch_delete(message: int, with_versions: bool)
         def count(_sender: str, _target: str, _what: str) -> None:
             nonlocal sent
             sent += 1
-            if sent == message and world.node(4).life.alive:
+            if sent == message and world.node(4).process.alive:
                 world.power_off(4)
 
         world.on_send = count
@@ -345,7 +345,7 @@ def test_member_power_off_during_batch_delete(message: int, with_versions: bool)
         assert world.clock.monotonic() - began < OFFLINE_AFTER_S + 3
         assert not [one for one in outcomes if isinstance(one, HoldfastError)]
         await everywhere_gone(world)
-        if not world.node(4).life.alive:
+        if not world.node(4).process.alive:
             await world.power_on(4)
         await world.repair()
         await everywhere_gone(world)
@@ -359,19 +359,19 @@ def test_member_power_off_during_batch_delete(message: int, with_versions: bool)
 def test_coordinator_power_off_during_batch_delete(message: int) -> None:
     """Every key is either intact or deleted, all nodes agree, and the request can be repeated."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await versioned(world)
         keys = names(20)
         await fill(world, keys)
         await asyncio.sleep(3)
         wanted = by_name(keys)
-        await world.cut_short(
+        await world.crash_during(
             2, message, world.node(2).objects.delete_all("bucket", wanted, deadline=1e9)
         )
         seen = {at: await world.keys(at=at) for at in (1, 3, 4)}
         assert seen[1] == seen[3] == seen[4]
-        if not world.node(2).life.alive:
+        if not world.node(2).process.alive:
             await world.power_on(2)
         await world.repair()
         assert await world.keys(at=2) == seen[1]
@@ -386,22 +386,22 @@ def test_coordinator_power_off_during_batch_delete(message: int) -> None:
 
 
 def test_lost_quorum_is_reported_per_key() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         keys = names(5)
         await fill(world, keys)
         world.power_off(3)
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         outcomes = await delete_all(world, by_name(keys))
         assert all(isinstance(one, HoldfastError) for one in outcomes)
-        with pytest.raises(Dark):
+        with pytest.raises(NodePoweredOff):
             await world.on(3, lambda o, d: o.list_objects("bucket", deadline=d))
 
     simulate(scenario)
 
 
-async def hidden_and_whole(world: ClusterWorld, keys: Sequence[str], size: int = 100) -> None:
+async def hidden_and_whole(world: InProcessCluster, keys: Sequence[str], size: int = 100) -> None:
     """Checks that each key has one delete marker, and that nodes 3 and 4 alone can read its data after repair."""
     await everywhere_gone(world)
     await world.repair()
@@ -410,7 +410,7 @@ async def hidden_and_whole(world: ClusterWorld, keys: Sequence[str], size: int =
     assert [v.is_marker for v in there] == [True, False] * len(keys)
     world.power_off(1)
     world.power_off(2)
-    await world.notice()
+    await world.detect_failures()
     for number, kept in enumerate(there[1::2]):
         assert await get(world, kept.key, kept.version_id, at=3) == content(size, number)
 
@@ -418,7 +418,7 @@ async def hidden_and_whole(world: ClusterWorld, keys: Sequence[str], size: int =
 @pytest.mark.parametrize("size", [0, 100, 100_000])
 @pytest.mark.parametrize("level", [feature_levels.COPIES - 1, feature_levels.COPIES])
 def test_drives_copy_shards_locally_if_feature_level_allows(level: int, size: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await versioned(world)
         await fill(world, names(4), size)
@@ -433,7 +433,7 @@ def test_drives_copy_shards_locally_if_feature_level_allows(level: int, size: in
 
 @pytest.mark.parametrize("lacking", [4, 8, 12, 16])
 def test_drives_without_source_shard_get_it_from_peers(lacking: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await versioned(world)
         await fill(world, names(4))
@@ -448,7 +448,7 @@ def test_drives_without_source_shard_get_it_from_peers(lacking: int) -> None:
 
 
 def test_failed_local_copies_are_retried_as_copies() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await versioned(world)
         await fill(world, names(4))

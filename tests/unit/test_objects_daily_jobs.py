@@ -3,13 +3,13 @@
 import asyncio
 
 from node.limits import JOB_RETRY_INTERVAL_S
-from tests.fakes.cluster_world import ClusterWorld, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, simulate
 
 
 def test_quorum_problem_clears_soon_after_recovery() -> None:
     """This happens at every cluster start, when one node is up before the others."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         node = world.node(1)
         cold, lifecycle, inventories = (
             node.engine.cold,
@@ -19,19 +19,19 @@ def test_quorum_problem_clears_soon_after_recovery() -> None:
 
         async def problems() -> list[str]:
             for job in (cold, lifecycle, inventories):
-                await world.spawn(node.life, job.run_once())
+                await world.spawn(node.process, job.run_once())
             return [cold.status.problem, lifecycle.status.problem, inventories.problem]
 
         assert await problems() == ["", "", ""]
         await asyncio.sleep(301)
         for number in (2, 3, 4):
             world.power_off(number)
-        await world.notice()
+        await world.detect_failures()
         assert all(await problems())
 
         for number in (2, 3, 4):
             await world.power_on(number)
-        await world.notice()
+        await world.detect_failures()
         await asyncio.sleep(JOB_RETRY_INTERVAL_S)
         assert await problems() == ["", "", ""]
 

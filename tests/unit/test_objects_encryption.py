@@ -15,10 +15,10 @@ from node.model.objects import NewObject
 from node.protocol import record as records
 from node.shards.bodies import BytesBody
 from node.shards.reader import MemoryReading
-from tests.fakes.cluster_world import ClusterWorld, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 from tests.fakes.key_ring import PlainRing
 from tests.fakes.virtual_time import SeededRng
-from tests.unit.test_objects_moving import SHAPE, move
+from tests.unit.test_objects_rebalance import TWO_POOLS, move
 
 S3 = NewObject(encryption=Encryption(method=Method.S3))
 
@@ -29,7 +29,7 @@ def plain_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.app.engine.MasterKeys", lambda *_: PlainRing())
 
 
-def stored(world: ClusterWorld) -> bytes:
+def stored(world: InProcessCluster) -> bytes:
     """Returns the contents of all drives."""
     found = []
     for disks in world.disks.values():
@@ -41,21 +41,21 @@ def stored(world: ClusterWorld) -> bytes:
 
 @pytest.mark.parametrize("size", [100, 90_000, 2 * MIB + 77])
 def test_drives_hold_ciphertext_that_survives_rebalance(size: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         data = content(size)
         await world.on(1, lambda o, d: o.put("bucket", "k", BytesBody(data), S3, deadline=d))
         assert data[:64] not in stored(world)
         assert await world.get("k", at=3) == data
-        world.place(0, 1)
+        world.set_weights(0, 1)
         await move(world)
         assert await world.get("k", at=3) == data
 
-    simulate(scenario, **SHAPE)
+    simulate(scenario, **TWO_POOLS)
 
 
 def test_parts_have_distinct_nonces() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         same = content(5 * MIB)
         upload = await world.on(1, lambda o, d: o.create_upload("bucket", "k", S3, deadline=d))

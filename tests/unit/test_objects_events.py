@@ -16,8 +16,8 @@ from node.config.options import Secret
 from node.errors import QuorumLost, Unavailable
 from node.model.notifications import NOTIFICATION
 from node.quorum.sets import SYSTEM_BUCKET
-from tests.fakes.announcing_world import AnnouncingWorld
-from tests.fakes.cluster_world import ClusterWorld, simulate_with
+from tests.fakes.event_cluster import EventCluster
+from tests.fakes.in_process_cluster import InProcessCluster, simulate_with
 
 RULE = (
     "<NotificationConfiguration><QueueConfiguration><Id>r</Id><Queue>arn:aws:sqs:::hook</Queue>"
@@ -26,7 +26,7 @@ RULE = (
 )
 
 
-class Hooked(AnnouncingWorld):
+class WebhookCluster(EventCluster):
     """A cluster with a webhook that records its events."""
 
     webhooks = {"hook": Secret("http://hook/")}
@@ -53,16 +53,16 @@ class Hooked(AnnouncingWorld):
         return [event["s3"]["object"]["key"] for event in self.told]
 
 
-def run(scenario: Callable[[Hooked], Awaitable[None]]) -> None:
-    simulate_with(Hooked, scenario)  # type: ignore[arg-type]
+def run(scenario: Callable[[WebhookCluster], Awaitable[None]]) -> None:
+    simulate_with(WebhookCluster, scenario)  # type: ignore[arg-type]
 
 
-async def put(world: Hooked, key: str, data: bytes = b"1", at: int = 1) -> str:
+async def put(world: WebhookCluster, key: str, data: bytes = b"1", at: int = 1) -> str:
     """Returns the ETag."""
     return (await world.write(key, data, at=at)).etag
 
 
-async def left(world: Hooked) -> int:
+async def left(world: WebhookCluster) -> int:
     """Counts the outbox documents."""
     entries, _ = await world.on(
         2,
@@ -74,12 +74,12 @@ async def left(world: Hooked) -> int:
 
 
 def test_each_event_is_delivered_once_and_in_order() -> None:
-    async def scenario(world: Hooked) -> None:
+    async def scenario(world: WebhookCluster) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         etags = [await put(world, "a b/ü", b"%d" % n, at=1 + n % 4) for n in range(6)]
         await world.remove("a b/ü", at=3)
         await world.remove("never there", at=3)
-        await world.turns()
+        await world.run_delivery()
         names = [event["eventName"] for event in world.told]
         assert names == ["ObjectCreated:Put"] * 6 + ["ObjectRemoved:Delete"]
         about = [event["s3"]["object"] for event in world.told]
@@ -88,14 +88,14 @@ def test_each_event_is_delivered_once_and_in_order() -> None:
         order = [one["sequencer"] for one in about]
         assert order == sorted(set(order))
         assert await left(world) == 0
-        await world.turns()
+        await world.run_delivery()
         assert len(world.told) == 7
 
     run(scenario)
 
 
 def test_writes_during_delivery_lose_no_event() -> None:
-    async def scenario(world: Hooked) -> None:
+    async def scenario(world: WebhookCluster) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         done = asyncio.Event()
 
@@ -105,13 +105,13 @@ def test_writes_during_delivery_lose_no_event() -> None:
 
         async def deliver() -> None:
             while not done.is_set():
-                await world.turns(1)
+                await world.run_delivery(1)
 
         delivering = asyncio.ensure_future(deliver())
         await asyncio.gather(*(writer(at) for at in (1, 2, 3, 4)))
         done.set()
         await delivering
-        await world.turns()
+        await world.run_delivery()
         assert len({e["s3"]["object"]["sequencer"] for e in world.told}) == len(world.told) == 48
         assert await left(world) == 0
 
@@ -134,7 +134,7 @@ def test_sequential_writes_on_different_nodes_keep_their_order(
 ) -> None:
     """Outboxes are read at different times, so an event is sent only by the second scan that finds it."""
 
-    async def scenario(world: Hooked) -> None:
+    async def scenario(world: WebhookCluster) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         delivery = world.node(1).engine.delivery
         monkeypatch.setattr("node.object_jobs.delivery.EVENTS_CONCURRENCY", 1)
@@ -145,14 +145,14 @@ def test_sequential_writes_on_different_nodes_keep_their_order(
 
         async def deliver() -> None:
             while not done.is_set():
-                await world.spawn(world.node(1).life, delivery.run_once())
+                await world.spawn(world.node(1).process, delivery.run_once())
 
         delivering = asyncio.ensure_future(deliver())
         for n in range(60):
             etags.append(await put(world, "k", b"%d" % n, at=4 - n % 4))
         done.set()
         await delivering
-        await world.turns()
+        await world.run_delivery()
         assert [event["s3"]["object"]["eTag"] for event in world.told] == etags
 
     run(scenario)
@@ -162,7 +162,7 @@ def test_acknowledged_events_survive_power_off() -> None:
     acknowledged = 0
     for moment in range(5, 400, 30):
 
-        async def scenario(world: Hooked, moment: int = moment) -> None:
+        async def scenario(world: WebhookCluster, moment: int = moment) -> None:
             nonlocal acknowledged
             await world.make("bucket", **{NOTIFICATION: RULE})
             sure: list[str] = []
@@ -183,7 +183,7 @@ def test_acknowledged_events_survive_power_off() -> None:
 
 
 def test_failing_webhook_is_retried_with_backoff() -> None:
-    async def scenario(world: Hooked) -> None:
+    async def scenario(world: WebhookCluster) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         asked: list[float] = []
 
@@ -196,16 +196,16 @@ def test_failing_webhook_is_retried_with_backoff() -> None:
         world.answer = down
         for n in range(3):
             await put(world, "k", b"%d" % n)
-        await world.turns(60)
+        await world.run_delivery(60)
         pauses = [after - before for before, after in pairwise(asked)]
         assert 3 <= len(asked) <= 6 and pauses == sorted(pauses)
         status = world.node(1).engine.delivery.status
         assert status.waiting.total() == 3 and status.problem.startswith("the webhook hook ")
         world.answer = lambda event: 200
         await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
-        await world.turns()
+        await world.run_delivery()
         assert len(world.told) == 3 and status.waiting.total() == 0 and await left(world) == 0
-        await world.turns(1)
+        await world.run_delivery(1)
         assert status.problem == ""
 
     run(scenario)
@@ -216,23 +216,23 @@ def test_rejected_event_blocks_only_its_key_and_expires(
 ) -> None:
     monkeypatch.setattr("node.object_jobs.delivery.EVENTS_KEEP_S", 30.0)
 
-    async def scenario(world: Hooked) -> None:
+    async def scenario(world: WebhookCluster) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         world.answer = lambda event: 400 if event["s3"]["object"]["key"] == "bad" else 200
         for key in ("bad", "good", "bad", "fine"):
             await put(world, key)
-        await world.turns(4)
+        await world.run_delivery(4)
         assert sorted(world.keys_told) == ["fine", "good"]
         assert world.node(1).engine.delivery.status.waiting.total() == 2
         await asyncio.sleep(30)
-        await world.turns()
+        await world.run_delivery()
         assert await left(world) == 0 and len(world.told) == 2
 
     run(scenario)
 
 
 def test_unreadable_outbox_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario(world: Hooked) -> None:
+    async def scenario(world: WebhookCluster) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         await put(world, "k")
 
@@ -242,16 +242,16 @@ def test_unreadable_outbox_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
         delivery = world.node(1).engine.delivery
         with monkeypatch.context() as patched:
             patched.setattr(world.node(1).engine.data_path.documents, "read", lost)
-            await world.turns()
+            await world.run_delivery()
         assert "two nodes are away" in delivery.status.problem and not world.told
-        await world.turns()
+        await world.run_delivery()
         assert world.keys_told == ["k"]
 
     run(scenario)
 
 
 def test_outboxes_are_rarely_scanned_without_webhooks() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         delivery = world.node(1).engine.delivery
         looks = []
 
@@ -265,14 +265,14 @@ def test_outboxes_are_rarely_scanned_without_webhooks() -> None:
             await asyncio.sleep(1)
         assert len(looks) == 2
 
-    simulate_with(ClusterWorld, scenario)
+    simulate_with(InProcessCluster, scenario)
 
 
 def test_full_outbox_refuses_writes_and_loses_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENT_BYTES", 1500)
     monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENTS", 4)
 
-    async def scenario(world: Hooked) -> None:
+    async def scenario(world: WebhookCluster) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         taken = 0
         with pytest.raises(Unavailable, match="too many events"):
@@ -280,7 +280,7 @@ def test_full_outbox_refuses_writes_and_loses_nothing(monkeypatch: pytest.Monkey
                 await put(world, f"k{taken}")
                 taken += 1
         assert taken >= limits.EVENTS_TRIES
-        await world.turns()
+        await world.run_delivery()
         assert {f"k{n}" for n in range(taken)} == set(world.keys_told)
         await put(world, "again")
 

@@ -25,19 +25,19 @@ from node.protocol.drive_ops import DriveFault
 from node.quorum.messages import ShardWriteHeader
 from node.shards.bodies import BytesBody
 from node.shards.receiver import ShardReceiver
-from tests.fakes.cluster_world import ClusterWorld, Dark, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, content, simulate
 from tests.fakes.memory_drive import Disk
 
 LARGE = 2 * MIB + 77
 SMALL = 3_000
 
 
-def rot_file(disk: Disk, at: int = -5) -> None:
+def corrupt_file(disk: Disk, at: int = -5) -> None:
     (data,) = disk.files.values()
     data[at] ^= 0x40
 
 
-def rot_inline(world: ClusterWorld, disk: Disk, key: str) -> None:
+def corrupt_inline(world: InProcessCluster, disk: Disk, key: str) -> None:
     """Flips a bit of an inline shard and keeps the row's checksum valid."""
     from node.storage_engine.catalog import rows
 
@@ -56,12 +56,12 @@ def rot_inline(world: ClusterWorld, disk: Disk, key: str) -> None:
 
 # ---- nodes -------------------------------------------------------------------------------------------
 def test_requests_succeed_with_one_node_offline_and_it_is_repaired() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for size in (SMALL, LARGE):
             await world.put(f"before{size}", content(size))
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         for size in (SMALL, LARGE):
             assert await world.get(f"before{size}", at=2) == content(size)
             await world.put(f"during{size}", content(size), at=3)
@@ -74,7 +74,7 @@ def test_requests_succeed_with_one_node_offline_and_it_is_repaired() -> None:
         assert not census.short and set(census.by_shards) == {16}, census
         world.power_off(3)
         world.power_off(1)
-        await world.notice()
+        await world.detect_failures()
         assert await world.get(f"before{LARGE}", at=4) == content(LARGE, 2)
         assert await world.get(f"during{SMALL}", at=2) == content(SMALL)
         assert await world.keys(at=4) == [f"before{LARGE}", f"during{SMALL}", f"during{LARGE}"][
@@ -87,7 +87,7 @@ def test_requests_succeed_with_one_node_offline_and_it_is_repaired() -> None:
 
 
 def test_put_survives_node_loss_mid_upload() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         sent = 0
 
@@ -112,14 +112,14 @@ def test_put_survives_node_loss_mid_upload() -> None:
 
 
 def test_two_offline_nodes_allow_reads_but_no_writes() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("small", content(SMALL))
         await world.put("large", content(LARGE))
         await world.repair()
         world.power_off(3)
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         assert await world.get("small", at=1) == content(SMALL)
         assert await world.get("large", at=2) == content(LARGE)
         assert await world.keys(at=1) == ["large", "small"]
@@ -139,7 +139,7 @@ def test_two_offline_nodes_allow_reads_but_no_writes() -> None:
 
 
 def test_cluster_power_off_loses_no_acknowledged_write() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for number in range(20):
             await world.put(f"k{number:02}", content(1 + number * 40_000, number))
@@ -159,7 +159,7 @@ def test_cluster_power_off_loses_no_acknowledged_write() -> None:
 
 # ---- drives ------------------------------------------------------------------------------------------
 def test_hung_drives_delay_requests_briefly_and_are_repaired() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("before", content(LARGE))
         hung = [world.node(1).drives[0], world.node(2).drives[1]]
@@ -184,7 +184,7 @@ def test_hung_drives_delay_requests_briefly_and_are_repaired() -> None:
 
 @pytest.mark.parametrize("size", [SMALL, LARGE])
 def test_full_drives(size: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("before", content(size))
         for slot in range(0, 14, 2):
@@ -207,13 +207,13 @@ def test_full_drives(size: int) -> None:
 
 
 def test_corrupt_shards_are_replaced_mid_read_and_repaired() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(LARGE))
         await world.repair()
         rotten = list(range(0, 16, 2))  # as many as the parity
         for slot in rotten:
-            rot_file(world.disk(slot), -5 if slot % 4 else 200)
+            corrupt_file(world.disk(slot), -5 if slot % 4 else 200)
         reported: list[str] = []
         for node in (1, 2, 3, 4):
             world.node(node).metrics.corrupt_block = reported.append
@@ -221,14 +221,14 @@ def test_corrupt_shards_are_replaced_mid_read_and_repaired() -> None:
         assert len(reported) >= 8
         await world.repair()
         for slot in range(1, 16, 2):
-            rot_file(world.disk(slot))
+            corrupt_file(world.disk(slot))
         assert await world.get("k", at=1) == content(LARGE), "the first eight are whole again"
 
     simulate(scenario)
 
 
 def test_lost_shard_files_are_replaced_and_repaired() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(LARGE))
         await world.repair()
@@ -245,32 +245,32 @@ def test_lost_shard_files_are_replaced_and_repaired() -> None:
 
 @pytest.mark.parametrize("count", [1, 4, 8])
 def test_corrupt_inline_shards_are_replaced_and_repaired(count: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(SMALL))
         await world.repair()
         for slot in range(count):
-            rot_inline(world, world.disk(slot), "k")
+            corrupt_inline(world, world.disk(slot), "k")
         for node in (1, 2, 3, 4):
             assert await world.get("k", at=node) == content(SMALL)
         await world.repair()
         for slot in range(8, 16):
-            rot_inline(world, world.disk(slot), "k")
+            corrupt_inline(world, world.disk(slot), "k")
         assert await world.get("k", at=1) == content(SMALL)
 
     simulate(scenario)
 
 
 def test_corruption_beyond_parity_raises_data_corrupt() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("large", content(LARGE))
         await world.put("small", content(SMALL))
         await world.put("other", b"fine")
         await world.repair()
         for slot in range(9):
-            rot_file(world.disk(slot))
-            rot_inline(world, world.disk(slot), "small")
+            corrupt_file(world.disk(slot))
+            corrupt_inline(world, world.disk(slot), "small")
         for key in ("large", "small"):
             with capture_logs() as logs, pytest.raises(DataCorrupt, match="9 of its 16 shards"):
                 await world.get(key, at=2)
@@ -284,7 +284,7 @@ def test_corruption_beyond_parity_raises_data_corrupt() -> None:
         world.disk(3).refuse = lambda op: None
         for _ in range(5):
             for node in world.up():
-                await world.spawn(node.life, node.engine.repairs.round())
+                await world.spawn(node.process, node.engine.repairs.round())
             await asyncio.sleep(2)
         assert all(disk.engine.get(b"rbucket\0third") for disk in world.all_disks())
 
@@ -292,7 +292,7 @@ def test_corruption_beyond_parity_raises_data_corrupt() -> None:
 
 
 def test_a_slow_node_is_replaced_in_mid_read() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         data = content(12 * MIB)
         await world.put("k", data)
@@ -310,12 +310,12 @@ def test_a_slow_node_is_replaced_in_mid_read() -> None:
 def test_read_waits_for_late_drives_that_it_needs(size: int) -> None:
     """On a machine short of CPU, random drives respond late."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(size))
         await world.repair()
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         for name in world.names[:3]:
             for disk in world.disks[name][2:]:
                 disk.delay_s = 0.7
@@ -329,12 +329,12 @@ def test_read_waits_for_late_drives_that_it_needs(size: int) -> None:
 def test_writes_and_listings_retry_late_drives(size: int) -> None:
     """A write needs nine of the twelve drives, and six of them are slow."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("old", content(size))
         await world.repair()
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         for name in world.names[:3]:
             for disk in world.disks[name][2:]:
                 disk.delay_s = 2 * LATE_DRIVE_S
@@ -353,7 +353,7 @@ def test_writes_and_listings_retry_late_drives(size: int) -> None:
 def test_a_power_off_during_an_upload_that_a_slow_node_missed(moment: str, count: int) -> None:
     """Eight drives have the data and nine are needed, so the slow node's shards are reconstructed."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         slow, left = world.disks[world.names[2]], count
         for disk in slow:
@@ -362,21 +362,21 @@ def test_a_power_off_during_an_upload_that_a_slow_node_missed(moment: str, count
         def cut(sender: str, target: str, what: str) -> None:
             nonlocal left
             left -= what == moment and world.names[3] in (sender, target)
-            if left == 0 and world.node(4).life.alive:
+            if left == 0 and world.node(4).process.alive:
                 world.power_off(4)
                 for disk in slow:
                     disk.delay_s = 0.01
 
         world.on_send = cut
         await world.put("k", content(24 * MIB))
-        assert not world.node(4).life.alive
+        assert not world.node(4).process.alive
         assert await world.get("k", at=3) == content(24 * MIB)
 
     simulate(scenario)
 
 
 def test_slow_node_is_dropped_from_upload() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for disk in world.disks[world.names[2]]:
             disk.delay_s = 2.9
@@ -398,7 +398,7 @@ def test_slow_node_is_dropped_from_upload() -> None:
 def test_upload_waits_for_slow_node_while_another_is_unresponsive(
     size: int, silent_s: float
 ) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for disk in world.disks[world.names[0]]:
             disk.delay_s = 0.7
@@ -412,10 +412,10 @@ def test_upload_waits_for_slow_node_while_another_is_unresponsive(
 
 @pytest.mark.parametrize("size", [SMALL, LARGE])
 def test_lost_commit_response_is_retried(size: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         world.power_off(2)
-        await world.notice()
+        await world.detect_failures()
         lost: list[str] = []
 
         def lose(sender: str, _target: str, what: str) -> bool:
@@ -433,14 +433,14 @@ def test_lost_commit_response_is_retried(size: int) -> None:
 
 
 # ---- memory ------------------------------------------------------------------------------------------
-async def no_buffer_is_held(world: ClusterWorld) -> None:
+async def no_buffer_is_held(world: InProcessCluster) -> None:
     await asyncio.sleep(30)
     for node in world.up():
         assert node.arena.free_bytes == node.arena.size_bytes, node.name
 
 
 def test_cancelled_requests_leak_no_buffer() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         data = content(6 * MIB)
         await world.put("k", data)
@@ -471,7 +471,7 @@ def test_cancelled_requests_leak_no_buffer() -> None:
 def test_cancelled_upload_leaks_no_buffer_on_slow_receiver() -> None:
     """The slow receiver is dropped, so its stream handler ends while it waits for its drives."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         slow = world.names[1]
         for disk in world.disks[slow]:
@@ -497,7 +497,7 @@ def test_upload_cancelled_before_encoding_leaks_no_buffer() -> None:
                 self.request = None
             return await super().readinto(view)
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         node, body = world.node(1), Leaving(content(6 * MIB))
 
@@ -505,7 +505,7 @@ def test_upload_cancelled_before_encoding_leaks_no_buffer() -> None:
             body.request = asyncio.current_task()
             await node.objects.put("bucket", "k", body, NewObject(), deadline=1e9)
 
-        request = world.spawn(node.life, put())
+        request = world.spawn(node.process, put())
         await asyncio.wait((request,))
         assert request.cancelled()
         await no_buffer_is_held(world)
@@ -514,14 +514,14 @@ def test_upload_cancelled_before_encoding_leaks_no_buffer() -> None:
 
 
 def test_aborted_upload_leaves_no_file_on_late_drive() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         node = world.node(1)
         view = node.engine.cluster.views[0]
         rows = tuple((drive, b"header") for drive in view.by_node[node.name].drives)
         header = ShardWriteHeader(bytes(16), LARGE, view.geometry.k, MIB, rows)
         node.drives[0].disk.delay_s = 1.5
         receiver = ShardReceiver(header, node.gate, node.arena, node.engine.cluster.clock)
-        await world.spawn(node.life, receiver.open())
+        await world.spawn(node.process, receiver.open())
         receiver.abort()
         await asyncio.sleep(5)
         assert not any(drive.stages for drive in node.drives)
@@ -530,7 +530,7 @@ def test_aborted_upload_leaves_no_file_on_late_drive() -> None:
 
 
 def test_failed_requests_leak_no_buffer() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(6 * MIB))
         for slot in range(9):
@@ -549,14 +549,14 @@ def test_failed_requests_leak_no_buffer() -> None:
 
 # ---- multipart uploads ----
 async def upload_parts_that_were_missed(
-    world: ClusterWorld, dark_ones: Sequence[int]
+    world: InProcessCluster, dark_ones: Sequence[int]
 ) -> tuple[str, tuple[CompletedPart, ...]]:
     """Uploads one part while each of these nodes is offline. Returns the upload id and the parts."""
     info = await world.on(1, lambda o, d: o.create_upload("bucket", "big", NewObject(), deadline=d))
     chosen = []
     for number, dark in enumerate(dark_ones, start=1):
         world.power_off(dark)
-        await world.notice()
+        await world.detect_failures()
         part = await world.on(
             dark % 4 + 1,
             lambda o, d, n=number: o.upload_part(
@@ -565,7 +565,7 @@ async def upload_parts_that_were_missed(
         )
         chosen.append(CompletedPart(number=number, etag=part.etag))
         await world.power_on(dark)
-        await world.notice()
+        await world.detect_failures()
     return info.upload_id, tuple(chosen)
 
 
@@ -575,7 +575,7 @@ def test_upload_completes_although_each_part_missed_a_node(
 ) -> None:
     """Eight, four or no drives have all parts, but nine must, so the missing shards are rebuilt first."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload_id, chosen = await upload_parts_that_were_missed(world, dark_ones)
         record = await world.on(
@@ -598,7 +598,7 @@ def test_upload_completes_although_each_part_missed_a_node(
 def test_power_off_while_missing_parts_are_rebuilt(step: int) -> None:
     """CompleteMultipartUpload is atomic at every crash point, and a retry finishes it."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload_id, chosen = await upload_parts_that_were_missed(world, (4, 3, 1))
 
@@ -620,11 +620,11 @@ def test_power_off_while_missing_parts_are_rebuilt(step: int) -> None:
                     world.power_off(2)
 
         world.on_send = count
-        with contextlib.suppress(Dark, Unavailable):
+        with contextlib.suppress(NodePoweredOff, Unavailable):
             await complete(2)
         world.on_send = lambda sender, target, what: None
-        if not world.node(2).life.alive:
-            await world.notice()
+        if not world.node(2).process.alive:
+            await world.detect_failures()
             await world.power_on(2)
         await world.repair()
         await complete(3)
@@ -639,12 +639,12 @@ def test_power_off_while_missing_parts_are_rebuilt(step: int) -> None:
 
 # ---- offline and slow peers ----
 def test_request_ends_when_its_node_loses_power() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         world.on_send = lambda sender, target, what: (
-            world.power_off(2) if what == "COMMIT" and world.node(2).life.alive else None
+            world.power_off(2) if what == "COMMIT" and world.node(2).process.alive else None
         )
-        with pytest.raises(Dark):
+        with pytest.raises(NodePoweredOff):
             await world.put("k", b"v", at=2)
 
     simulate(scenario)
@@ -653,18 +653,18 @@ def test_request_ends_when_its_node_loses_power() -> None:
 def test_key_of_crashed_writer_is_writable_right_after_startup() -> None:
     """A recently opened drive may have lost old writes, but none that started after it was opened."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for number in range(10):  # node 1 learns to guess that unknown keys are new
             await world.put(f"new{number}", b"", at=1)
             await world.put("k", b"%d" % number, at=4)
         world.on_send = lambda sender, target, what: (
-            world.power_off(4) if what == "FINISH" and world.node(4).life.alive else None
+            world.power_off(4) if what == "FINISH" and world.node(4).process.alive else None
         )
-        with contextlib.suppress(Dark):
+        with contextlib.suppress(NodePoweredOff):
             await world.put("k", b"by the dead", at=4)
         world.on_send = lambda sender, target, what: None
-        assert not world.node(4).life.alive
+        assert not world.node(4).process.alive
         await world.put("k", b"by another", at=1)
         assert await world.get("k", at=2) == b"by another"
 
@@ -672,7 +672,7 @@ def test_key_of_crashed_writer_is_writable_right_after_startup() -> None:
 
 
 def test_reads_skip_an_avoided_peer() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(LARGE))
         await world.repair()
@@ -688,7 +688,7 @@ def test_reads_skip_an_avoided_peer() -> None:
 
 
 def test_reads_skip_an_avoided_drive() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(LARGE))
         await world.repair()
@@ -709,7 +709,7 @@ def test_reads_skip_an_avoided_drive() -> None:
 def test_late_drive_keeps_no_staged_file() -> None:
     """The writer continues without the drive, and the object may be deleted before repair reaches it."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         late = [world.disks[world.names[number]][2] for number in (0, 1)]
         for disk in late:
@@ -725,7 +725,7 @@ def test_late_drive_keeps_no_staged_file() -> None:
 
 
 def test_shared_bucket_read_honors_each_deadline() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         now = world.clock.monotonic()
         world.lose = lambda sender, target, what: world.clock.monotonic() < now + 1.0

@@ -19,8 +19,8 @@ from node.model.notifications import NOTIFICATION
 from node.model.objects import NewObject, Subresource
 from node.object_jobs import inventory
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import ClusterWorld, simulate_with
-from tests.unit.test_objects_events import RULE, Hooked
+from tests.fakes.in_process_cluster import InProcessCluster, simulate_with
+from tests.unit.test_objects_events import RULE, WebhookCluster
 from tests.unit.test_objects_versions import delete, put
 
 DAY_S = 1000.0
@@ -31,7 +31,7 @@ ALL = (
 )
 
 
-class Quick(ClusterWorld):
+class Quick(InProcessCluster):
     """A cluster with short days."""
 
     day_s = DAY_S
@@ -51,7 +51,7 @@ def document(
     )
 
 
-async def configure(world: ClusterWorld, text: str, **settings: str) -> None:
+async def configure(world: InProcessCluster, text: str, **settings: str) -> None:
     """Sets the inventory configuration, or deletes it if `text` is empty."""
 
     def change(there: dict[str, str]) -> None:
@@ -61,21 +61,21 @@ async def configure(world: ClusterWorld, text: str, **settings: str) -> None:
     await world.on(1, lambda o, d: o.configure_bucket("bucket", change, deadline=d))
 
 
-async def buckets(world: ClusterWorld, text: str, **settings: str) -> None:
+async def buckets(world: InProcessCluster, text: str, **settings: str) -> None:
     await world.bucket("bucket")
     await world.bucket("reports")
     await configure(world, text, **settings)
 
 
-async def work(world: ClusterWorld, turns: int = 1) -> None:
+async def work(world: InProcessCluster, turns: int = 1) -> None:
     """Runs the inventory job on every node and waits until it is due again."""
     for _ in range(turns):
         for node in world.up():
-            await world.spawn(node.life, node.engine.inventories.run_once())
+            await world.spawn(node.process, node.engine.inventories.run_once())
         await asyncio.sleep(DAY_S / 19)
 
 
-async def reports(world: ClusterWorld, at: int = 2) -> list[dict[str, Any]]:
+async def reports(world: InProcessCluster, at: int = 2) -> list[dict[str, Any]]:
     """Returns the manifests of the complete reports with their `rows`, after checking each file's size and MD5."""
     found = []
     keys = await world.keys(at=at, bucket="reports")
@@ -107,7 +107,7 @@ def run(scenario) -> None:
 
 
 def test_a_report_has_the_layout_of_aws() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await buckets(world, document("ETag Size", prefix="a/"))
         for key in ("a/1 =ü", "b", "a/2"):
             await world.put(key, key.encode())
@@ -141,8 +141,8 @@ def test_a_report_has_the_layout_of_aws() -> None:
 
 
 def test_report_files_trigger_notifications() -> None:
-    async def scenario(world: ClusterWorld) -> None:
-        assert isinstance(world, Hooked)
+    async def scenario(world: InProcessCluster) -> None:
+        assert isinstance(world, WebhookCluster)
         await buckets(world, document())
         await world.on(
             1,
@@ -151,17 +151,17 @@ def test_report_files_trigger_notifications() -> None:
             ),
         )
         await work(world)
-        await world.turns()
+        await world.run_delivery()
         names = [key.rpartition("/")[2] for key in world.keys_told]
         assert sorted(names) == ["manifest.checksum", "manifest.json", "symlink.txt"]
 
-    simulate_with(Hooked, scenario)
+    simulate_with(WebhookCluster, scenario)
 
 
 def test_every_version_with_every_column() -> None:
     rule = "<Rule><ID>r</ID><Prefix/><Status>Enabled</Status><Expiration><Days>9</Days></Expiration></Rule>"
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await buckets(world, "")
         await world.put("k", b"before")
         await configure(
@@ -211,7 +211,7 @@ def test_every_version_with_every_column() -> None:
 
 
 def test_reports_are_written_daily_and_after_configuration_changes() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await buckets(world, document())
         await work(world, turns=3)
         assert len(await reports(world)) == 1  # empty but complete
@@ -252,12 +252,12 @@ def test_another_node_finishes_report_after_power_off(
     monkeypatch.setattr(inventory, "PAGE_KEYS", 4)
     monkeypatch.setattr(inventory, "INVENTORY_FILE_BYTES", 1)
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await buckets(world, document("Size", "All" if messages % 80 else "Current"))
         keys = [f"k{number:02d}" for number in range(14)]
         for key in keys:
             await world.put(key, b"1")
-        await world.cut_short(1, messages, world.node(1).engine.inventories.run_once())
+        await world.crash_during(1, messages, world.node(1).engine.inventories.run_once())
         await work(world, turns=2)
         found = await reports(world)
         assert [keys_of(report) for report in found] == [keys] * len(found) and found
@@ -273,7 +273,7 @@ def test_long_report_is_interleaved_with_others(
     monkeypatch.setattr(inventory, "PAGE_KEYS", 4)
     monkeypatch.setattr(inventory, "INVENTORY_RUN_S", 0.02)
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await buckets(world, document())
         await world.on(
             1,
@@ -288,7 +288,7 @@ def test_long_report_is_interleaved_with_others(
             await world.put(key, b"1")
         node, order = world.node(1), []
         for _ in range(30):
-            await world.spawn(node.life, node.engine.inventories.run_once())
+            await world.spawn(node.process, node.engine.inventories.run_once())
             order += [
                 r["sourceBucket"] for r in await reports(world) if r["sourceBucket"] not in order
             ]
@@ -305,7 +305,7 @@ def test_deleting_the_configuration_removes_partial_report(
     monkeypatch.setattr(inventory, "PAGE_KEYS", 4)
     monkeypatch.setattr(inventory, "INVENTORY_RUN_S", 0.02)
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await buckets(world, document(), versioning="Enabled")
         await world.on(
             1,
@@ -316,10 +316,10 @@ def test_deleting_the_configuration_removes_partial_report(
         for number in range(30):
             await world.put(f"k{number:02d}", b"1")
         node = world.node(1)
-        await world.spawn(node.life, node.engine.inventories.run_once())
+        await world.spawn(node.process, node.engine.inventories.run_once())
         assert await world.keys(bucket="reports")
         await configure(world, "")
-        await world.spawn(node.life, node.engine.inventories.run_once())
+        await world.spawn(node.process, node.engine.inventories.run_once())
         left = await world.on(1, lambda o, d: o.list_versions("reports", deadline=d))
         assert left.versions == ()
 
@@ -329,7 +329,7 @@ def test_deleting_the_configuration_removes_partial_report(
 def test_two_leaders_write_one_report() -> None:
     """The second node overtakes the first while that writes a data file."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await buckets(world, document())
         await world.put("k", b"1")
         for node in world.up():
@@ -342,9 +342,9 @@ def test_two_leaders_write_one_report() -> None:
             return await deliver(*what)
 
         slow.objects.deliver = late  # type: ignore[method-assign]
-        first = world.spawn(slow.life, slow.engine.inventories.run_once())
+        first = world.spawn(slow.process, slow.engine.inventories.run_once())
         await asyncio.sleep(1)
-        await world.spawn(world.node(2).life, world.node(2).engine.inventories.run_once())
+        await world.spawn(world.node(2).process, world.node(2).engine.inventories.run_once())
         [report] = await reports(world)
         await first
         assert await reports(world) == [report] and keys_of(report) == ["k"]
@@ -355,7 +355,7 @@ def test_two_leaders_write_one_report() -> None:
 
 
 def test_failing_destination_blocks_no_other_report() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await buckets(world, document())
         await world.bucket("elsewhere")
         other = document().replace("reports", "elsewhere")

@@ -28,7 +28,7 @@ from node.protocol import record as records
 from node.protocol.record import Kind, Part, Record
 from node.s3.messages.documents import completed_parts
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import ClusterWorld
+from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.virtual_time import run_virtual
 
 LAST = MAX_OBJECT_BYTES - 1
@@ -120,7 +120,7 @@ def test_object_is_completed_listed_and_counted(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(UploadRecords, "parts", grown)
 
     async def scenario() -> None:
-        async with ClusterWorld() as world:
+        async with InProcessCluster() as world:
             await world.on(1, lambda o, d: o.create_bucket("bucket", "me", deadline=d))
             begun = await world.on(
                 1, lambda o, d: o.create_upload("bucket", "k", NewObject(), deadline=d)

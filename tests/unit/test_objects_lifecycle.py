@@ -12,13 +12,13 @@ from node.model.lifecycle_rules import due_ns, rules_of
 from node.model.objects import NewObject, Subresource
 from node.model.protection import OBJECT_LOCK
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import ClusterWorld, simulate_with
+from tests.fakes.in_process_cluster import InProcessCluster, simulate_with
 from tests.unit.test_objects_versions import delete, put, versions
 
 DAY_S = 100.0
 
 
-class Quick(ClusterWorld):
+class Quick(InProcessCluster):
     """A cluster with short days."""
 
     day_s = DAY_S
@@ -31,21 +31,21 @@ def rule(actions: str, where: str = "<Prefix></Prefix>") -> str:
     )
 
 
-async def bucket(world: ClusterWorld, rules: str, **settings: str) -> None:
+async def bucket(world: InProcessCluster, rules: str, **settings: str) -> None:
     settings["lifecycle"] = rules
     await world.on(1, lambda o, d: o.create_bucket("bucket", "root", settings=settings, deadline=d))
 
 
-async def midnight(world: ClusterWorld) -> None:
+async def midnight(world: InProcessCluster) -> None:
     """Sleeps until just after the next midnight."""
     await asyncio.sleep(DAY_S - world.clock.now() % DAY_S + 1)
 
 
-async def work(world: ClusterWorld, turns: int = 3) -> int:
+async def work(world: InProcessCluster, turns: int = 3) -> int:
     """Runs the lifecycle job on every node. Returns the total number of expirations so far."""
     for _ in range(turns):
         for node in world.up():
-            await world.spawn(node.life, node.engine.lifecycle.run_once())
+            await world.spawn(node.process, node.engine.lifecycle.run_once())
         await asyncio.sleep(DAY_S / 19)
     return sum(node.engine.lifecycle.status.expired for node in world.up())
 
@@ -59,7 +59,7 @@ def test_days_end_at_midnight() -> None:
 
 
 def test_objects_expire_by_age_size_and_tags() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         where = (
             "<Filter><And><Prefix>tmp/</Prefix><Tag><Key>a</Key><Value>b</Value></Tag>"
             "<ObjectSizeGreaterThan>2</ObjectSizeGreaterThan></And></Filter>"
@@ -88,7 +88,7 @@ def test_objects_expire_by_age_size_and_tags() -> None:
 
 
 def test_noncurrent_versions_markers_and_uploads_expire() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await bucket(
             world,
             rule(
@@ -121,7 +121,7 @@ def test_noncurrent_versions_markers_and_uploads_expire() -> None:
 
 
 def test_protected_version_does_not_expire() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         noncurrent = "<NoncurrentDays>1</NoncurrentDays>"
         await bucket(
             world,
@@ -156,7 +156,7 @@ def test_object_overwritten_after_listing_does_not_expire() -> None:
     stayed = 0
     for moment in range(0, 16, 2):
 
-        async def scenario(world: ClusterWorld, moment: int = moment) -> None:
+        async def scenario(world: InProcessCluster, moment: int = moment) -> None:
             nonlocal stayed
             await bucket(world, rule("<Expiration><Days>1</Days></Expiration>"))
             await world.put("k", b"old")
@@ -180,13 +180,13 @@ def test_expiration_pauses_while_drives_are_offline_and_resumes(
 ) -> None:
     monkeypatch.setattr("node.object_jobs.lifecycle.EXPIRATION_BATCH", 3)
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await bucket(world, rule("<Expiration><Days>1</Days></Expiration>"))
         for number in range(12):
             await world.put(f"k{number}", b"1")
         await midnight(world)
         await midnight(world)
-        await world.cut_short(1, 60, world.node(1).engine.lifecycle.run_once())
+        await world.crash_during(1, 60, world.node(1).engine.lifecycle.run_once())
         there = await world.keys(at=2)
         assert there, "the power went before the end"
         assert await work(world) == 0
@@ -210,7 +210,7 @@ def test_disabled_rules_are_ignored() -> None:
 def test_failing_abort_blocks_no_other_expiration(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await bucket(
             world,
             rule(

@@ -12,7 +12,7 @@ from node.model.objects import Conditions, NewObject
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import ClusterWorld, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, simulate
 
 NAMES = [
     "a",
@@ -47,12 +47,12 @@ def oracle(keys: set[str], prefix: str, delimiter: str) -> list[str]:
 
 
 async def listed(
-    world: ClusterWorld, at: int, prefix: str, delimiter: str, limit: int
+    world: InProcessCluster, at: int, prefix: str, delimiter: str, limit: int
 ) -> list[str]:
     """Returns the whole listing, requesting each page from the next node."""
     after, found = "", []
     for page_number in range(200):
-        nodes = [n for n in range(1, 5) if world.node(n).life.alive]
+        nodes = [n for n in range(1, 5) if world.node(n).process.alive]
         page = await world.on(
             nodes[(at + page_number) % len(nodes)],
             lambda o, d, a=after: o.list_objects(
@@ -69,7 +69,7 @@ async def listed(
     raise AssertionError("a listing without end")
 
 
-async def check(world: ClusterWorld, keys: set[str], rng: random.Random) -> None:
+async def check(world: InProcessCluster, keys: set[str], rng: random.Random) -> None:
     for _ in range(12):
         prefix = rng.choice(["", "", "a", "a/", "b", "é", "nothing"])
         delimiter = rng.choice(DELIMITERS)
@@ -79,7 +79,7 @@ async def check(world: ClusterWorld, keys: set[str], rng: random.Random) -> None
         assert got == want, (prefix, delimiter, limit)
 
 
-async def put_judged(world: ClusterWorld, key: str, there: bool) -> None:
+async def put_judged(world: InProcessCluster, key: str, there: bool) -> None:
     """Writes conditionally. Such a write reads first, so no drive refuses it for a wrong base."""
     conditions = Conditions(if_match=("*",)) if there else Conditions(if_none_match=("*",))
     body = BytesBody(b"unknown")
@@ -91,7 +91,7 @@ async def put_judged(world: ClusterWorld, key: str, there: bool) -> None:
 
 @pytest.mark.parametrize("seed", range(12))
 def test_listings_match_the_model(seed: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         rng = random.Random(seed)
         await world.bucket()
         keys: set[str] = set()
@@ -99,7 +99,7 @@ def test_listings_match_the_model(seed: int) -> None:
         async def change(count: int) -> None:
             for _ in range(count):
                 key = rng.choice(NAMES)
-                at = rng.choice([n for n in range(1, 5) if world.node(n).life.alive])
+                at = rng.choice([n for n in range(1, 5) if world.node(n).process.alive])
                 if rng.random() < 0.6:
                     await world.put(key, b"v", at=at)
                     keys.add(key)
@@ -111,7 +111,7 @@ def test_listings_match_the_model(seed: int) -> None:
         await check(world, keys, rng)
         dark = rng.randrange(1, 5)
         world.power_off(dark)
-        await world.notice()
+        await world.detect_failures()
         await change(10)
         await check(world, keys, rng)
         await world.power_on(dark)  # its drives are stale
@@ -144,7 +144,7 @@ def test_listings_match_the_model(seed: int) -> None:
 
 
 def test_common_prefix_is_found_behind_many_tombstones() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for start in range(0, 60, 20):
             await asyncio.gather(

@@ -18,19 +18,19 @@ from node.model.protection import (
     protection_annotations,
 )
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import ClusterWorld, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, simulate
 from tests.unit.test_objects_versions import delete, get, put, versions
 
 DAY_NS = 86_400 * 10**9
 LOCKED = {"versioning": "Enabled", OBJECT_LOCK: ""}
 
 
-async def locked_bucket(world: ClusterWorld, default: str = "") -> None:
+async def locked_bucket(world: InProcessCluster, default: str = "") -> None:
     settings = LOCKED | {OBJECT_LOCK: default}
     await world.on(1, lambda o, d: o.create_bucket("bucket", "root", settings=settings, deadline=d))
 
 
-async def hold(world: ClusterWorld, version: str, *, on: bool = True, at: int = 2) -> None:
+async def hold(world: InProcessCluster, version: str, *, on: bool = True, at: int = 2) -> None:
     def change(protection: Protection) -> Protection:
         return replace(protection, legal_hold=on)
 
@@ -42,7 +42,7 @@ async def hold(world: ClusterWorld, version: str, *, on: bool = True, at: int = 
     )
 
 
-async def protection(world: ClusterWorld, version: str = "") -> Protection:
+async def protection(world: InProcessCluster, version: str = "") -> Protection:
     async def read(objects, deadline):
         record = await objects.head("bucket", "k", version=version, deadline=deadline)
         return await objects.protection("bucket", "k", record, deadline=deadline)
@@ -52,7 +52,7 @@ async def protection(world: ClusterWorld, version: str = "") -> Protection:
 
 @pytest.mark.parametrize("newer", [False, True])
 def test_a_held_version_stays_until_the_hold_is_lifted(newer: bool) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await locked_bucket(world)
         version = await put(world, "k", b"kept")
         if newer:
@@ -74,7 +74,7 @@ def test_a_held_version_stays_until_the_hold_is_lifted(newer: bool) -> None:
 
 
 def test_explicit_and_default_retention() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await locked_bucket(world, "GOVERNANCE 2 Days")
         now_ns = int(world.clock.now() * 1e9)
         by_default = await put(world, "k", b"1")
@@ -134,7 +134,7 @@ def test_concurrent_hold_and_delete_have_one_winner(where: str) -> None:
     held_at = 400 if where == "becoming current" else 20
     for moment in range(0, 2 * held_at + 4, held_at // 10):
 
-        async def scenario(world: ClusterWorld, moment: int = moment) -> None:
+        async def scenario(world: InProcessCluster, moment: int = moment) -> None:
             await locked_bucket(world)
             version = await put(world, "k", b"held", at=1)
             newer = (

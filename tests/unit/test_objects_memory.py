@@ -16,37 +16,37 @@ import pytest
 
 from node.limits import MIB
 from node.shards.streams import Frames, ShardStream
-from tests.fakes.cluster_world import ClusterWorld
+from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.virtual_time import run_virtual
 
-Scenario = Callable[[ClusterWorld, str], Coroutine[Any, Any, Any]]
+Scenario = Callable[[InProcessCluster, str], Coroutine[Any, Any, Any]]
 
 
-async def put_small(world: ClusterWorld, key: str) -> None:
+async def put_small(world: InProcessCluster, key: str) -> None:
     await world.put(key, b"small")
 
 
-async def put_large(world: ClusterWorld, key: str) -> None:
+async def put_large(world: InProcessCluster, key: str) -> None:
     await world.put(key, bytes(9 * MIB))
 
 
-async def get_small(world: ClusterWorld, _key: str) -> None:
+async def get_small(world: InProcessCluster, _key: str) -> None:
     assert await world.get("small") == b"small"
 
 
-async def get_large(world: ClusterWorld, _key: str) -> None:
+async def get_large(world: InProcessCluster, _key: str) -> None:
     assert len(await world.get("large")) == 9 * MIB
 
 
-async def delete(world: ClusterWorld, _key: str) -> None:
+async def delete(world: InProcessCluster, _key: str) -> None:
     await world.delete("small")
 
 
-async def list_keys(world: ClusterWorld, _key: str) -> None:
+async def list_keys(world: InProcessCluster, _key: str) -> None:
     assert {"large", "small"} <= set(await world.keys())
 
 
-async def take_census(world: ClusterWorld, _key: str) -> None:
+async def take_census(world: InProcessCluster, _key: str) -> None:
     assert (await world.census()).objects >= 2
 
 
@@ -55,7 +55,7 @@ async def take_census(world: ClusterWorld, _key: str) -> None:
 )
 def test_an_operation_leaves_nothing_to_the_garbage_collector(scenario: Scenario) -> None:
     async def run() -> None:
-        async with ClusterWorld() as world:
+        async with InProcessCluster() as world:
             await world.bucket()
             await put_small(world, "small")
             await world.put("large", bytes(9 * MIB))

@@ -24,7 +24,7 @@ from node.limits import BUCKET_CACHE_S, MIB, OFFLINE_AFTER_S
 from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObject
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import ClusterWorld, Dark, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, content, simulate
 
 
 async def outcome(work: Coroutine[Any, Any, Any]) -> Any:
@@ -36,7 +36,7 @@ async def outcome(work: Coroutine[Any, Any, Any]) -> Any:
 
 
 async def put(
-    world: ClusterWorld, at: int, data: bytes, conditions: Conditions | None = None
+    world: InProcessCluster, at: int, data: bytes, conditions: Conditions | None = None
 ) -> str:
     record = await world.on(
         at,
@@ -57,7 +57,7 @@ def test_bucket_settings_apply_everywhere_before_the_response() -> None:
     expire.
     """
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
 
         async def seen(at: int) -> str:
@@ -100,7 +100,7 @@ def test_bucket_settings_apply_everywhere_before_the_response() -> None:
 
 
 def test_lost_bucket_change_notification_is_resent() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for at in (2, 3):
             await world.on(at, lambda o, d: o.known_bucket("bucket", deadline=d))
@@ -126,7 +126,7 @@ def test_lost_bucket_change_notification_is_resent() -> None:
 
 
 def test_offline_node_learns_new_settings_on_return() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         world.power_off(2)
         began = world.clock.monotonic()
@@ -145,7 +145,7 @@ def test_offline_node_learns_new_settings_on_return() -> None:
 
 
 def test_deleted_bucket_is_gone_everywhere_before_the_response() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for at in (1, 2, 3, 4):
             await world.on(at, lambda o, d: o.list_objects("bucket", deadline=d))
@@ -166,7 +166,7 @@ def test_deleted_bucket_is_gone_everywhere_before_the_response() -> None:
 
 @pytest.mark.parametrize("seed", range(8))
 def test_concurrent_writers_converge_on_one_value(seed: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         rng = random.Random(seed)
 
@@ -189,7 +189,7 @@ def test_concurrent_writers_converge_on_one_value(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", range(8))
 def test_only_one_conditional_create_succeeds(seed: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         rng = random.Random(seed)
         create = Conditions(if_none_match=("*",))
@@ -208,7 +208,7 @@ def test_only_one_conditional_create_succeeds(seed: int) -> None:
 
 
 def test_compare_and_swap_loses_no_increment() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await put(world, 1, b"0")
         done = 0
@@ -236,7 +236,7 @@ def test_compare_and_swap_loses_no_increment() -> None:
 def test_concurrent_settings_changes_all_apply() -> None:
     """Each of four nodes makes five changes."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
 
         async def change(at: int, name: str) -> None:
@@ -257,7 +257,7 @@ def test_concurrent_settings_changes_all_apply() -> None:
 def test_delete_bucket_against_put(delay_ms: int) -> None:
     """A PUT and the deletion of its bucket are never both acknowledged."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("warm", b"up", at=1)
         await world.delete("warm", at=1)
@@ -298,7 +298,7 @@ def test_delete_bucket_against_put(delay_ms: int) -> None:
 def test_put_succeeds_after_half_of_the_drives_fenced_the_bucket() -> None:
     """The first attempt gets k shards but can never reach a write quorum, so it is rolled back."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         from node.protocol import drive_ops as verbs
 
         await world.bucket()
@@ -324,7 +324,7 @@ def test_put_succeeds_after_half_of_the_drives_fenced_the_bucket() -> None:
 def test_write_fenced_by_half_of_the_drives_is_rolled_back() -> None:
     """The write has k shards, but not even rolling it forward can reach a write quorum."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         from node.protocol import drive_ops as verbs
 
         await world.bucket()
@@ -344,7 +344,7 @@ def test_write_fenced_by_half_of_the_drives_is_rolled_back() -> None:
                     world.power_off(2)
 
         world.on_send = cut
-        with pytest.raises(Dark):
+        with pytest.raises(NodePoweredOff):
             await world.put("k", content(3_000), at=2)
         await asyncio.sleep(1)
         await world.power_on(2)
@@ -360,7 +360,7 @@ def test_abort_against_complete(delay_ms: int, monkeypatch: pytest.MonkeyPatch) 
     """Either the object is intact or it never existed, and nothing remains of the upload."""
     monkeypatch.setattr("node.objects.multipart.MIN_PART_BYTES", 1000)
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         info = await world.on(
             1, lambda o, d: o.create_upload("bucket", "k", NewObject(), deadline=d)
@@ -416,7 +416,7 @@ def test_abort_against_complete(delay_ms: int, monkeypatch: pytest.MonkeyPatch) 
 def test_concurrent_completes_return_the_same_object() -> None:
     """A client retries because the response is late. Both responses name the same object."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         info = await world.on(
             1, lambda o, d: o.create_upload("bucket", "k", NewObject(), deadline=d)
@@ -450,7 +450,7 @@ def test_concurrent_completes_return_the_same_object() -> None:
 
 @pytest.mark.parametrize("seed", range(6))
 def test_readers_see_whole_values_in_order(seed: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await put(world, 1, b"\0" * 2_000)
         newest = 0
@@ -481,7 +481,7 @@ def test_readers_see_whole_values_in_order(seed: int) -> None:
 def test_frozen_lock_holder_is_overtaken() -> None:
     """The holder freezes with the lock. Others write before its commit arrives, so it has to write again."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await put(world, 2, b"first")
         frozen, silent = world.names[1], False
@@ -510,7 +510,7 @@ def test_frozen_lock_holder_is_overtaken() -> None:
 
 
 def test_download_survives_overwrite_and_delete() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         data = content(12 * MIB)
         await world.put("k", data)

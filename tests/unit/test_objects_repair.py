@@ -14,16 +14,16 @@ from node.limits import MIB
 from node.protocol import drive_ops
 from node.repair.key_repair import RepairResult
 from node.repair.redundancy_scan import RedundancyReport
-from tests.fakes.cluster_world import ClusterWorld, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
 
 
-async def at(world: ClusterWorld, number: int, work: Coroutine[Any, Any, Any]) -> Any:
-    return await world.spawn(world.node(number).life, work)
+async def at(world: InProcessCluster, number: int, work: Coroutine[Any, Any, Any]) -> Any:
+    return await world.spawn(world.node(number).process, work)
 
 
-async def background_census(world: ClusterWorld, number: int = 1) -> RedundancyReport:
+async def background_census(world: InProcessCluster, number: int = 1) -> RedundancyReport:
     taker = world.node(number).engine.census
     taker.request()
     done = await at(world, number, taker.run_once(world.clock.monotonic() + 60))
@@ -31,7 +31,7 @@ async def background_census(world: ClusterWorld, number: int = 1) -> RedundancyR
     return done
 
 
-def lose_row(world: ClusterWorld, slot: int, key: bytes) -> None:
+def lose_row(world: InProcessCluster, slot: int, key: bytes) -> None:
     """Deletes a key's row, as on a drive that ignored a sync."""
     from node.storage_engine.catalog import rows
 
@@ -42,10 +42,10 @@ def lose_row(world: ClusterWorld, slot: int, key: bytes) -> None:
 
 # ---- repair queue ----
 def test_each_missed_write_is_repaired_by_one_node() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         for number in range(12):
             await world.put(f"k{number}", content(SMALL), at=1 + number % 3)
         await asyncio.sleep(120)  # every node's grace period has passed
@@ -62,7 +62,7 @@ def test_each_missed_write_is_repaired_by_one_node() -> None:
 
 # ---- redundancy scan ----
 def test_redundancy_scan_counts_objects_by_shards() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("small", content(SMALL))
         await world.put("large", content(LARGE))
@@ -84,17 +84,17 @@ def test_redundancy_scan_counts_objects_by_shards() -> None:
 
 
 def test_offline_node_is_never_reported_healthy() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(SMALL))
         await world.repair()
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         found = (await background_census(world)).sets[0]
         assert not found.every_drive and not found.whole and found.by_shards[12] >= 1
         world.power_off(3)
         world.power_off(2)
-        await world.notice()
+        await world.detect_failures()
         taker = world.node(1).engine.census
         taker.request()
         with pytest.raises(HoldfastError):
@@ -109,7 +109,7 @@ def test_offline_node_is_never_reported_healthy() -> None:
 
 
 def test_write_in_progress_is_not_reported_degraded() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for number in range(5):
             await world.put(f"k{number}", content(SMALL))
@@ -131,24 +131,24 @@ def test_write_in_progress_is_not_reported_degraded() -> None:
 
 
 # ---- completion check ----
-async def prove(world: ClusterWorld, turns: int) -> RedundancyReport | None:
+async def prove(world: InProcessCluster, turns: int) -> RedundancyReport | None:
     """Runs repair and the completion check on every node. Returns node 1's last redundancy report."""
     for _ in range(turns):
         for node in world.up():
-            await world.spawn(node.life, node.engine.repairs.round())
+            await world.spawn(node.process, node.engine.repairs.round())
             until = world.clock.monotonic() + 30
-            await world.spawn(node.life, node.engine.completion_check.run_once(until))
+            await world.spawn(node.process, node.engine.completion_check.run_once(until))
         await asyncio.sleep(5.0)
     return world.node(1).engine.census.last
 
 
 def test_leader_runs_redundancy_scan_after_repair() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await prove(world, 2)
         assert world.node(1).engine.census.last is None, "nothing happened: nothing to prove"
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         await world.put("k", content(SMALL))
         assert await prove(world, 3) is None, "a node is dark: not now"
         await world.power_on(4)
@@ -160,7 +160,7 @@ def test_leader_runs_redundancy_scan_after_repair() -> None:
 
 
 def test_degraded_objects_found_by_scan_are_repaired_and_rescanned() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("small", content(SMALL))
         await world.put("large", content(LARGE))
@@ -184,10 +184,10 @@ def test_queue_check_does_not_query_membership_per_entry(
 ) -> None:
     """A node that was offline for an hour may have missed a million writes."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         for number in range(60):
             await world.put(f"k{number}", content(SMALL))
         await asyncio.sleep(5)  # hints reach the drives after a delay
@@ -207,12 +207,12 @@ def test_small_objects_are_repaired_in_batches(monkeypatch: pytest.MonkeyPatch) 
     """A batch needs few messages and does not skip large objects or tombstones."""
     keys = [f"k{number}" for number in range(64)]
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("gone", content(SMALL))
         await world.repair()
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         for key in keys:
             await world.put(key, content(SMALL))
         await world.put("empty", b"")
@@ -234,7 +234,7 @@ def test_small_objects_are_repaired_in_batches(monkeypatch: pytest.MonkeyPatch) 
         assert (await world.census()).whole
         for node in (1, 2):  # reads now depend on the repaired node
             world.power_off(node)
-            await world.notice()
+            await world.detect_failures()
             assert await world.get("k7", at=4) == content(SMALL)
             assert await world.get("large", at=4) == content(LARGE)
             await world.power_on(node)
@@ -243,7 +243,7 @@ def test_small_objects_are_repaired_in_batches(monkeypatch: pytest.MonkeyPatch) 
 
 
 # ---- priority and pause -----------------------------------------------------------------------------------
-async def enqueue(world: ClusterWorld, key: str, missed: tuple[int, ...]) -> None:
+async def enqueue(world: InProcessCluster, key: str, missed: tuple[int, ...]) -> None:
     """Queues a hint that the `missed` slots lack the key's newest version."""
     engine, name = world.node(1).engine, b"bucket\0" + key.encode()
     view, deadline = engine.cluster.views[0], world.clock.monotonic() + 9
@@ -255,7 +255,7 @@ async def enqueue(world: ClusterWorld, key: str, missed: tuple[int, ...]) -> Non
 def test_unrepairable_objects_block_no_other_repair(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "REPAIR_BATCH", 2)
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         lost = [f"lost{number}" for number in range(5)]
         for key in lost:
@@ -279,7 +279,7 @@ def test_unrepairable_objects_block_no_other_repair(monkeypatch: pytest.MonkeyPa
 
 
 def test_fewest_spare_shards_are_repaired_first() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         lost = {"one": 1, "six": 6, "three": 3, "two": 2}
         for key in lost:
@@ -302,10 +302,10 @@ def test_fewest_spare_shards_are_repaired_first() -> None:
 
 
 def test_pause_stops_a_running_round() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         for number in range(12):
             await world.put(f"k{number}", content(LARGE))
         await world.power_on(4)
@@ -330,10 +330,10 @@ def test_pause_stops_a_running_round() -> None:
 
 
 def test_pause_is_persistent_and_does_not_stop_the_resolver() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         await world.put("k", content(SMALL))
         deadline = world.clock.monotonic() + 9
         await at(world, 2, world.node(2).engine.pause.store(True, deadline=deadline))
@@ -341,12 +341,12 @@ def test_pause_is_persistent_and_does_not_stop_the_resolver() -> None:
         await asyncio.sleep(60)
         for node in world.up():
             await world.spawn(
-                node.life, node.engine.pause.refresh(deadline=world.clock.monotonic() + 9)
+                node.process, node.engine.pause.refresh(deadline=world.clock.monotonic() + 9)
             )
             assert node.engine.pause.known and node.engine.pause.paused
             for _ in range(3):
-                await world.spawn(node.life, node.engine.resolver.round())
-                await world.spawn(node.life, node.engine.repairs.round())
+                await world.spawn(node.process, node.engine.resolver.round())
+                await world.spawn(node.process, node.engine.repairs.round())
         assert any(world.pending()), "paused: the entry stays"
         assert not any(d.catalog.in_doubt for n in world.up() for d in n.drives)
         await at(
@@ -356,7 +356,7 @@ def test_pause_is_persistent_and_does_not_stop_the_resolver() -> None:
         )
         for node in world.up():
             await world.spawn(
-                node.life, node.engine.pause.refresh(deadline=world.clock.monotonic() + 9)
+                node.process, node.engine.pause.refresh(deadline=world.clock.monotonic() + 9)
             )
         await world.repair()
         assert (await world.census()).whole

@@ -25,8 +25,8 @@ from node.runtime.http import HttpResponse
 from node.s3.app import create_app
 from node.shards.bodies import BytesBody
 from node.status.replication import replication
-from tests.fakes.announcing_world import AnnouncingWorld
-from tests.fakes.cluster_world import content, simulate_with
+from tests.fakes.event_cluster import EventCluster
+from tests.fakes.in_process_cluster import content, simulate_with
 from tests.fakes.s3_server import (
     ROOT,
     ROOT_SECRET,
@@ -45,7 +45,7 @@ TO_COPY = (
 )
 
 
-class Mirrored(AnnouncingWorld):
+class ReplicatingCluster(EventCluster):
     """A cluster that is its own replication target."""
 
     replication_targets = {
@@ -113,40 +113,46 @@ def _copying(app: Any) -> Any:
     return copying
 
 
-def of_others(method: str, url: str) -> HttpResponse | None:
+def third_party_target(method: str, url: str) -> HttpResponse | None:
     """Makes the remote target look like another vendor's S3 server."""
     if method == "HEAD" or "holdfast" in url:
         return HttpResponse(200, {"server": "other"}, b"")
     return None
 
 
-def run(scenario: Callable[[Mirrored], Awaitable[None]]) -> None:
-    simulate_with(Mirrored, scenario)  # type: ignore[arg-type]
+def run(scenario: Callable[[ReplicatingCluster], Awaitable[None]]) -> None:
+    simulate_with(ReplicatingCluster, scenario)  # type: ignore[arg-type]
 
 
-async def bucket(world: Mirrored, name: str, to: str = "", **settings: str) -> None:
+async def bucket(world: ReplicatingCluster, name: str, to: str = "", **settings: str) -> None:
     settings |= {"versioning": "Enabled"} | ({REPLICATION: TO_COPY % to} if to else {})
     await world.make(name, **settings)
 
 
 async def put(
-    world: Mirrored, key: str, data: bytes = b"1", *, to: str = "here", at: int = 1, **new: Any
+    world: ReplicatingCluster,
+    key: str,
+    data: bytes = b"1",
+    *,
+    to: str = "here",
+    at: int = 1,
+    **new: Any,
 ) -> Record:
     return await world.write(key, data, to=to, at=at, **new)
 
 
-async def versions(world: Mirrored, name: str) -> list[tuple[str, str, str, int]]:
+async def versions(world: ReplicatingCluster, name: str) -> list[tuple[str, str, str, int]]:
     page = await world.on(2, lambda o, d: o.list_versions(name, deadline=d))
     return [(v.key, v.version_id, v.etag, v.mtime_ns) for v in page.versions]
 
 
-async def state(world: Mirrored, key: str, version: str = "", name: str = "here") -> str:
+async def state(world: ReplicatingCluster, key: str, version: str = "", name: str = "here") -> str:
     return status(await world.on(3, lambda o, d: o.head(name, key, version=version, deadline=d)))
 
 
 @pytest.mark.parametrize("size", [0, 3_000, 2 * limits.MIB + 77])
 def test_replica_keeps_version_id_and_metadata(size: int) -> None:
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         data = content(size, 1)
@@ -157,14 +163,14 @@ def test_replica_keeps_version_id_and_metadata(size: int) -> None:
         }
         record = await put(world, "a/../b ü", data, **about)
         assert status(record) == "PENDING"
-        await world.turns()
+        await world.run_delivery()
         there = await world.on(2, lambda o, d: o.head("there", "a/../b ü", deadline=d))
         assert status(there) == "REPLICA" and await state(world, "a/../b ü") == "COMPLETED"
         for name in ("version_id", "mtime_ns", "etag", "headers", "metadata", "tags"):
             assert getattr(there, name) == getattr(record, name), name
         assert await world.get("a/../b ü", bucket="there") == data
         asked = len(world.requests)
-        await world.turns()
+        await world.run_delivery()
         assert len(world.requests) == asked
 
     run(scenario)
@@ -172,7 +178,7 @@ def test_replica_keeps_version_id_and_metadata(size: int) -> None:
 
 @pytest.mark.parametrize("known", [True, False], ids=["", "unknown checksum"])
 def test_multipart_replica_keeps_its_etag(known: bool) -> None:
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         parts = [content(limits.MIN_PART_BYTES, 1), content(100, 2)]
@@ -203,7 +209,7 @@ def test_multipart_replica_keeps_its_etag(known: bool) -> None:
             return refusal if "uploads" in url and next(refusals) else None
 
         world.fault = fault
-        await world.turns()
+        await world.run_delivery()
         there = await world.on(2, lambda o, d: o.head("there", "k", deadline=d))
         assert (there.etag, there.version_id) == (record.etag, record.version_id)
         assert there.metadata == {"a": "b"}
@@ -216,14 +222,14 @@ def test_multipart_replica_keeps_its_etag(known: bool) -> None:
 
 
 def test_older_versions_and_delete_markers_are_replicated() -> None:
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         for n in range(3):
             await put(world, "k", b"%d" % n, at=1 + n)
         await world.remove("k", of="here", at=4)
         await put(world, "other")
-        await world.turns(5)
+        await world.run_delivery(5)
         assert await versions(world, "there") == await versions(world, "here")
         with pytest.raises(Deleted):
             await world.get("k", bucket="there")
@@ -232,20 +238,20 @@ def test_older_versions_and_delete_markers_are_replicated() -> None:
 
 
 def test_two_way_replication_converges_and_stops() -> None:
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there", to="here")
         for n in range(3):  # both sides write before either replicates
             await asyncio.gather(
                 put(world, "k", b"here %d" % n), put(world, "k", b"there %d" % n, to="there", at=3)
             )
-        await world.turns(8)
+        await world.run_delivery(8)
         both = await versions(world, "here")
         assert len(both) == 6 and both == await versions(world, "there")
         assert await world.get("k", bucket="here") == await world.get("k", bucket="there")
         asked = len(world.requests)
         assert asked == 6
-        await world.turns()
+        await world.run_delivery()
         assert len(world.requests) == asked
 
     run(scenario)
@@ -255,7 +261,7 @@ def test_acknowledged_versions_are_replicated_after_power_off() -> None:
     acknowledged = 0
     for moment in range(10, 500, 70):
 
-        async def scenario(world: Mirrored, moment: int = moment) -> None:
+        async def scenario(world: ReplicatingCluster, moment: int = moment) -> None:
             nonlocal acknowledged
             await bucket(world, "here", to="there")
             await bucket(world, "there")
@@ -275,7 +281,7 @@ def test_acknowledged_versions_are_replicated_after_power_off() -> None:
 
 
 def test_target_catches_up_after_outage() -> None:
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
 
@@ -285,7 +291,7 @@ def test_target_catches_up_after_outage() -> None:
         world.fault = down
         for n in range(5):
             await put(world, f"k{n}")
-        await world.turns(20)
+        await world.run_delivery(20)
         assert len(world.requests) < 40
         told = await world.on(
             2, lambda _, d: replication(world.node(2).engine, "here", "why", deadline=d)
@@ -298,24 +304,24 @@ def test_target_catches_up_after_outage() -> None:
         assert await state(world, "k0") == "PENDING"
         world.fault = lambda method, url: None
         await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
-        await world.turns()
+        await world.run_delivery()
         assert len(await versions(world, "there")) == 5
         assert await state(world, "k0") == "COMPLETED"
 
     run(scenario)
 
 
-async def walked(world: Mirrored, name: str = "here") -> ResyncScan:
+async def run_resync(world: ReplicatingCluster, name: str = "here") -> ResyncScan:
     for _ in range(6):
         for node in world.up():
-            await world.spawn(node.life, node.engine.resync.run_once())
-        await world.turns()
+            await world.spawn(node.process, node.engine.resync.run_once())
+        await world.run_delivery()
         await asyncio.sleep(limits.RESYNC_POLL_INTERVAL_S)
     node = world.up()[-1]
     return await node.engine.walks.read(name, deadline=world.clock.monotonic() + 5)
 
 
-async def rules(world: Mirrored, to: str) -> None:
+async def rules(world: ReplicatingCluster, to: str) -> None:
     def change(settings: dict[str, str]) -> None:
         settings[REPLICATION] = TO_COPY % to
 
@@ -323,7 +329,7 @@ async def rules(world: Mirrored, to: str) -> None:
 
 
 def test_resync_replicates_existing_versions() -> None:
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here")
         await bucket(world, "there")
         for n in range(3):
@@ -333,25 +339,25 @@ def test_resync_replicates_existing_versions() -> None:
         await world.on(2, lambda o, d: o.expire("here", "expired", "", lambda *_: True, deadline=d))
         await rules(world, to="there")
         await put(world, "k", b"new")
-        await world.turns()
-        walk = await walked(world)
+        await world.run_delivery()
+        walk = await run_resync(world)
         assert walk.finished_s and not walk.lined_up
         assert len(await versions(world, "there")) == 1
         await world.on(3, lambda o, d: o.resync("here", deadline=d))
-        walk = await walked(world)
+        walk = await run_resync(world)
         assert (walk.seen, walk.lined_up, walk.is_running) == (7, 5, False)
         there, here = await versions(world, "there"), await versions(world, "here")
         # The lifecycle rule's delete marker.
         assert [one for one in here if one not in there] == here[:1]
         asked = len(world.requests)
         await world.on(3, lambda o, d: o.resync("here", deadline=d))
-        assert (await walked(world)).lined_up == 0 and len(world.requests) == asked
+        assert (await run_resync(world)).lined_up == 0 and len(world.requests) == asked
 
     run(scenario)
 
 
 def test_unreadable_key_does_not_stop_resync(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here")
         await bucket(world, "there")
         for key in "abc":
@@ -370,15 +376,15 @@ def test_unreadable_key_does_not_stop_resync(monkeypatch: pytest.MonkeyPatch) ->
                 return found
 
             monkeypatch.setattr(node.objects, "version", refusing)
-        assert (await walked(world)).finished_s
-        await world.turns()
+        assert (await run_resync(world)).finished_s
+        await world.run_delivery()
         assert [key for key, *_ in await versions(world, "there")] == ["b", "c"]
 
     run(scenario)
 
 
 def test_null_version_is_replicated() -> None:
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await world.bucket("here")
         await bucket(world, "there")
         await put(world, "k", b"before")
@@ -389,7 +395,7 @@ def test_null_version_is_replicated() -> None:
         await world.on(1, lambda o, d: o.configure_bucket("here", change, at_once=True, deadline=d))
         await put(world, "k", b"after")
         await world.on(3, lambda o, d: o.resync("here", deadline=d))
-        await walked(world)
+        await run_resync(world)
         here, there = await versions(world, "here"), await versions(world, "there")
         assert [(etag, time) for _, _, etag, time in there] == [(e, t) for _, _, e, t in here]
         assert await world.get("k", bucket="there") == b"after"
@@ -399,17 +405,17 @@ def test_null_version_is_replicated() -> None:
 
 
 def test_third_party_target_never_gets_versions_out_of_order() -> None:
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here")
         await bucket(world, "there")
         old = await put(world, "k", b"old")
         both = [await put(world, "both", data) for data in (b"old", b"new")]
         await rules(world, to="there")
-        world.fault = of_others
+        world.fault = third_party_target
         await put(world, "k", b"new")
-        await world.turns()
+        await world.run_delivery()
         await world.on(3, lambda o, d: o.resync("here", deadline=d))
-        await walked(world)
+        await run_resync(world)
         assert await state(world, "k", old.version_id) == "FAILED"
         assert await state(world, "k") == "COMPLETED"
         assert [await state(world, "both", one.version_id) for one in both] == ["COMPLETED"] * 2
@@ -421,13 +427,13 @@ def test_third_party_target_never_gets_versions_out_of_order() -> None:
 def test_a_holdfast_behind_a_proxy_gets_older_versions_as_well() -> None:
     """The proxy replaces the Server header."""
 
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here")
         await bucket(world, "there")
         old = await put(world, "k", b"old")
         await rules(world, to="there")
         await put(world, "k", b"new")
-        await world.turns()
+        await world.run_delivery()
         busy = [HttpResponse(503, {"server": "nginx"}, b"<html>")] * 2
 
         def proxy(method: str, url: str) -> HttpResponse | None:
@@ -437,8 +443,8 @@ def test_a_holdfast_behind_a_proxy_gets_older_versions_as_well() -> None:
 
         world.fault = proxy
         await world.on(3, lambda o, d: o.resync("here", deadline=d))
-        await walked(world)
-        await world.turns()
+        await run_resync(world)
+        await world.run_delivery()
         assert await state(world, "k", old.version_id) == "COMPLETED"
         assert not busy, "what passes is no verdict"
         assert await versions(world, "there") == await versions(world, "here")
@@ -450,15 +456,15 @@ def test_resync_finds_versions_that_a_full_outbox_refused(monkeypatch: pytest.Mo
     monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENT_BYTES", 400)
     monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENTS", 4)
 
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         for n in range(30):  # all are acknowledged
             await put(world, f"k{n}")
-        await world.turns()
+        await world.run_delivery()
         assert len(await versions(world, "there")) < 30
         for _ in range(4):
-            await walked(world)
+            await run_resync(world)
         assert await versions(world, "there") == await versions(world, "here")
 
     run(scenario)
@@ -467,29 +473,29 @@ def test_resync_finds_versions_that_a_full_outbox_refused(monkeypatch: pytest.Mo
 def test_long_rejected_version_is_marked_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.object_jobs.delivery.EVENTS_KEEP_S", 30.0)
 
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         refusal = HttpResponse(400, {}, b"<Error><Code>InvalidRequest</Code></Error>")
         world.fault = lambda method, url: refusal if url.endswith("bad") else None
         await put(world, "bad")
         await put(world, "good")
-        await world.turns()
+        await world.run_delivery()
         assert (await state(world, "bad"), await state(world, "good")) == ("PENDING", "COMPLETED")
         await asyncio.sleep(31)
-        await world.turns()
+        await world.run_delivery()
         assert await state(world, "bad") == "FAILED"
 
     run(scenario)
 
 
 def test_a_version_that_is_queued_twice_counts_once() -> None:
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
         world.fault = lambda method, url: HttpResponse(503, {}, b"")
         for data in (b"1", b"2"):
             await put(world, "k", data)
-        assert (await walked(world)).lined_up == 2
+        assert (await run_resync(world)).lined_up == 2
         told = await world.on(
             2, lambda _, d: replication(world.node(2).engine, "here", "", deadline=d)
         )
@@ -502,7 +508,7 @@ def test_a_version_that_is_queued_twice_counts_once() -> None:
 def test_every_failing_target_is_reported_with_its_own_error() -> None:
     """Also after its circuit breaker has opened."""
 
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         codes = {"one": "ExpiredToken", "two": "PermanentRedirect"}
         for name in codes:
             await bucket(world, f"to-{name}", to=name)
@@ -520,13 +526,13 @@ def test_every_failing_target_is_reported_with_its_own_error() -> None:
 
         world.fault = fault
         for _ in range(10):
-            await world.turns()
+            await world.run_delivery()
             problem = world.node(1).engine.replication.status.problem
             assert "one answered 400 ExpiredToken" in problem, problem
             assert "two answered 400 PermanentRedirect" in problem, problem
         del codes["one"]
         await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
-        await world.turns(10)
+        await world.run_delivery(10)
         problem = world.node(1).engine.replication.status.problem
         assert "ExpiredToken" not in problem and "PermanentRedirect" in problem
 
@@ -536,14 +542,14 @@ def test_every_failing_target_is_reported_with_its_own_error() -> None:
 def test_a_resync_reaches_buckets_beyond_the_first_page(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.object_jobs.resync.RESYNC_PAGE", 1)
 
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "there")
         await bucket(world, "first", to="there")
         await bucket(world, "here")
         await put(world, "k")
         await rules(world, to="there")
         await world.on(3, lambda o, d: o.resync("here", deadline=d))
-        assert (await walked(world)).finished_s
+        assert (await run_resync(world)).finished_s
         assert await state(world, "k") == "COMPLETED"
 
     run(scenario)

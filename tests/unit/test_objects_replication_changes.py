@@ -21,17 +21,19 @@ from node.s3.authorization.access import OWNERSHIP
 from node.s3.authorization.acl import ALL_USERS
 from node.s3.bucket_rules import WRITER
 from tests.unit.test_objects_replication import (
-    Mirrored,
+    ReplicatingCluster,
     bucket,
-    of_others,
     put,
     run,
     state,
+    third_party_target,
     versions,
 )
 
 
-async def tag(world: Mirrored, key: str, version: str = "", at: int = 1, **tags: str) -> Record:
+async def tag(
+    world: ReplicatingCluster, key: str, version: str = "", at: int = 1, **tags: str
+) -> Record:
     return await world.on(
         at,
         lambda o, d: o.revise(
@@ -40,14 +42,18 @@ async def tag(world: Mirrored, key: str, version: str = "", at: int = 1, **tags:
     )
 
 
-async def protect(world: Mirrored, key: str, aspect: Subresource, **protection: Any) -> None:
+async def protect(
+    world: ReplicatingCluster, key: str, aspect: Subresource, **protection: Any
+) -> None:
     def change(there: Protection) -> Protection:
         return replace(there, **protection)
 
     await world.on(2, lambda o, d: o.protect("here", key, change, aspect=aspect, deadline=d))
 
 
-async def there(world: Mirrored, key: str, version: str = "") -> tuple[Record, Protection]:
+async def there(
+    world: ReplicatingCluster, key: str, version: str = ""
+) -> tuple[Record, Protection]:
     async def read(objects: Any, deadline: float) -> tuple[Record, Protection]:
         record = await objects.head("there", key, version=version, deadline=deadline)
         return record, await objects.protection("there", key, record, deadline=deadline)
@@ -56,13 +62,13 @@ async def there(world: Mirrored, key: str, version: str = "") -> tuple[Record, P
 
 
 def test_tags_retention_legal_hold_and_acl_are_replicated() -> None:
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         settings = {OBJECT_LOCK: "", OWNERSHIP: WRITER}
         await bucket(world, "here", to="there", **settings)
         await bucket(world, "there", **settings)
         old = await put(world, "k", b"old", tags={"a": "1"})
         await put(world, "k", b"new", tags={"a": "1"})
-        await world.turns()
+        await world.run_delivery()
         world.requests.clear()
 
         await tag(world, "k", old.version_id, a="<2>", b="ü")
@@ -81,7 +87,7 @@ def test_tags_retention_legal_hold_and_acl_are_replicated() -> None:
             ),
         )
         assert await state(world, "k") == await state(world, "k", old.version_id) == "PENDING"
-        await world.turns()
+        await world.run_delivery()
         assert await state(world, "k") == await state(world, "k", old.version_id) == "COMPLETED"
         current, protection = await there(world, "k")
         assert current.tags == {} and ALL_USERS in current.system[ACL]
@@ -93,11 +99,11 @@ def test_tags_retention_legal_hold_and_acl_are_replicated() -> None:
 
         await protect(world, "k", Subresource.RETENTION, mode=None, until_ns=0)
         await protect(world, "k", Subresource.LEGAL_HOLD, legal_hold=False)
-        await world.turns()
+        await world.run_delivery()
         assert (await there(world, "k"))[1] == Protection(legal_hold=False)
         asked = len(world.requests)
         await tag(world, "k")  # no change
-        await world.turns()
+        await world.run_delivery()
         assert len(world.requests) == asked
         assert await versions(world, "there") == await versions(world, "here")
 
@@ -105,7 +111,7 @@ def test_tags_retention_legal_hold_and_acl_are_replicated() -> None:
 
 
 def test_change_during_transfer_is_replicated() -> None:
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         await put(world, "k", tags={"n": "0"})
@@ -116,7 +122,7 @@ def test_change_during_transfer_is_replicated() -> None:
                 changes.append(asyncio.ensure_future(tag(world, "k", n=str(len(changes) + 1))))
 
         world.fault = change  # type: ignore[assignment]
-        await world.turns(8)
+        await world.run_delivery(8)
         assert len(changes) == 2 and await state(world, "k") == "COMPLETED"
         assert (await there(world, "k"))[0].tags == {"n": "2"}
         sent = [path for method, path in world.requests if (method, path) == ("PUT", "/there/k")]
@@ -130,7 +136,7 @@ def test_change_before_completion_is_recorded_is_replicated(
 ) -> None:
     """The version is sent again, and the target already has it with the old tags."""
 
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         await put(world, "k", tags={"n": "0"})
@@ -140,12 +146,12 @@ def test_change_before_completion_is_recorded_is_replicated(
 
         with monkeypatch.context() as patched:
             patched.setattr(world.node(1).objects, "replicated", lost)
-            await world.turns()
+            await world.run_delivery()
         assert (await there(world, "k"))[0].tags == {"n": "0"}
         assert await state(world, "k") == "PENDING"
         await tag(world, "k", n="1")
         await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
-        await world.turns()
+        await world.run_delivery()
         assert await state(world, "k") == "COMPLETED"
         assert (await there(world, "k"))[0].tags == {"n": "1"}
 
@@ -156,12 +162,12 @@ def test_acknowledged_changes_are_replicated_after_power_off() -> None:
     acknowledged = 0
     for moment in range(10, 400, 80):
 
-        async def scenario(world: Mirrored, moment: int = moment) -> None:
+        async def scenario(world: ReplicatingCluster, moment: int = moment) -> None:
             nonlocal acknowledged
             await bucket(world, "here", to="there")
             await bucket(world, "there")
             await put(world, "k")
-            await world.turns()
+            await world.run_delivery()
             sure = [0]
 
             async def change() -> None:
@@ -182,13 +188,13 @@ def test_acknowledged_changes_are_replicated_after_power_off() -> None:
 
 
 def test_rejected_change_blocks_only_its_key() -> None:
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         gone = await put(world, "gone")
         for key in ("refused", "other"):
             await put(world, key)
-        await world.turns()
+        await world.run_delivery()
         await world.on(
             1, lambda o, d: o.delete("there", "gone", version=gone.version_id, deadline=d)
         )
@@ -197,14 +203,14 @@ def test_rejected_change_blocks_only_its_key() -> None:
         for key in ("gone", "refused", "other"):
             await tag(world, key, a="1")
         await put(world, "gone", b"2")
-        await world.turns(4)
+        await world.run_delivery(4)
         found = [await state(world, key) for key in ("refused", "other", "gone")]
         assert found == ["PENDING", "COMPLETED", "COMPLETED"]
         assert await state(world, "gone", gone.version_id) == "FAILED"
         assert "AccessDenied" in world.node(1).engine.replication.status.problem
         world.fault = lambda method, url: None
         await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
-        await world.turns()
+        await world.run_delivery()
         assert await state(world, "refused") == "COMPLETED"
 
     run(scenario)
@@ -213,17 +219,17 @@ def test_rejected_change_blocks_only_its_key() -> None:
 def test_third_party_target_gets_changes_of_current_version_only() -> None:
     """Such a target assigns its own version ids."""
 
-    async def scenario(world: Mirrored) -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
         old = await put(world, "k")
         await put(world, "k", b"2")
-        await world.turns()
-        world.fault = of_others
+        await world.run_delivery()
+        world.fault = third_party_target
         world.requests.clear()
         await tag(world, "k", a="1")
         await tag(world, "k", old.version_id, a="1")
-        await world.turns()
+        await world.run_delivery()
         assert await state(world, "k") == "COMPLETED"
         assert await state(world, "k", old.version_id) == "FAILED"
         puts = [httpx.URL(path).query for method, path in world.requests if method == "PUT"]

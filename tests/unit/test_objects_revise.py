@@ -11,12 +11,12 @@ from node.limits import MIB
 from node.model.objects import NewObject
 from node.protocol.record import Record, replace
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import ClusterWorld, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 
 SIZES = (0, 10, 200_000, 3 * MIB + 17)
 
 
-async def tag(world: ClusterWorld, key: str, name: str, *, at: int = 1) -> Record:
+async def tag(world: InProcessCluster, key: str, name: str, *, at: int = 1) -> Record:
     """Adds a tag."""
     return await world.on(
         at,
@@ -26,13 +26,13 @@ async def tag(world: ClusterWorld, key: str, name: str, *, at: int = 1) -> Recor
     )
 
 
-async def tags(world: ClusterWorld, key: str, *, at: int = 1) -> dict[str, str]:
+async def tags(world: InProcessCluster, key: str, *, at: int = 1) -> dict[str, str]:
     record = await world.on(at, lambda o, d: o.head("bucket", key, deadline=d))
     return record.tags
 
 
 def test_revise_changes_metadata_and_keeps_data() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for size in SIZES:
             key, data = f"k{size}", content(size)
@@ -59,7 +59,7 @@ def test_revise_changes_metadata_and_keeps_data() -> None:
 
 
 def test_concurrent_revisions_all_apply() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(2 * MIB))
         await asyncio.gather(*(tag(world, "k", f"t{at}", at=at) for at in (1, 2, 3, 4)))
@@ -70,7 +70,7 @@ def test_concurrent_revisions_all_apply() -> None:
 
 
 def test_concurrent_overwrite_is_not_undone() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", b"old")
         seen: list[str] = []
@@ -99,7 +99,7 @@ def test_concurrent_overwrite_is_not_undone() -> None:
 
 
 def test_missing_key_or_failing_change_writes_nothing() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         with pytest.raises(NoSuchKey):
             await tag(world, "none", "a")
@@ -116,14 +116,14 @@ def test_missing_key_or_failing_change_writes_nothing() -> None:
 
 
 def test_missing_shards_are_rebuilt_to_reach_write_quorum() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         await world.put("k", content(2 * MIB))
         await world.power_on(4)
         world.power_off(3)  # leaves k drives with the data, one short of a write quorum
-        await world.notice()
+        await world.detect_failures()
         await tag(world, "k", "a")
         for node in (1, 2, 4):
             assert await world.get("k", at=node) == content(2 * MIB)

@@ -23,7 +23,7 @@ from node.limits import (
 from node.objects.store import ObjectStore
 from node.s3.admission import Admission, Traffic
 from node.shards import reader as reading
-from tests.fakes.cluster_world import ClusterWorld, Notes, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, NullMetrics, content, simulate
 from tests.fakes.virtual_time import LoopClock
 
 DATA = content(8 * MIB)  # eight stripes of 1 MiB, in rows of 128 KiB
@@ -34,10 +34,10 @@ ROOM_BYTES = 20 * MIB
 class Port:
     """Downloads one key through admission control, as the S3 API does."""
 
-    def __init__(self, world: ClusterWorld, room_bytes: int = ROOM_BYTES) -> None:
+    def __init__(self, world: InProcessCluster, room_bytes: int = ROOM_BYTES) -> None:
         self.world = world
         memory_bytes = int(room_bytes / S3_LANES["download"].share) + 1
-        self.admission = Admission(LoopClock(), Notes(), memory_bytes)
+        self.admission = Admission(LoopClock(), NullMetrics(), memory_bytes)
         self.permits = self.admission.queues[Traffic.DOWNLOAD].permits
         self.moved: dict[int, int] = {}
 
@@ -68,7 +68,7 @@ class Port:
             return time() - began
 
         return await self.world.spawn(
-            self.world.node(1).life, read(self.world.node(1).engine.objects, 1e9)
+            self.world.node(1).process, read(self.world.node(1).engine.objects, 1e9)
         )
 
     def arena_bytes(self) -> int:
@@ -76,7 +76,7 @@ class Port:
         return sum(n.arena.size_bytes - n.arena.free_bytes for n in self.world.up())
 
 
-def shard_files(world: ClusterWorld) -> set[bytes]:
+def shard_files(world: InProcessCluster) -> set[bytes]:
     """Returns the data ids of all shard files."""
     return {data_id for disk in world.all_disks() for data_id in disk.files}
 
@@ -98,7 +98,7 @@ def test_slow_clients_hold_little_memory_and_delay_no_fast_client(
     # Rows are normally memory-mapped, which tracemalloc cannot see.
     monkeypatch.setattr(reading, "mmap", SimpleNamespace(mmap=lambda _, size: bytearray(size)))
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("key", DATA)
         port = Port(world)
@@ -124,7 +124,7 @@ def test_slow_clients_hold_little_memory_and_delay_no_fast_client(
 
 
 def test_read_ahead_is_released_when_client_pauses() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("key", DATA)
         port = Port(world)
@@ -140,7 +140,7 @@ def test_read_ahead_is_released_when_client_pauses() -> None:
 
 
 def test_new_client_reclaims_read_ahead_memory() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("key", DATA)
         port = Port(world, 4 * MIB)  # enough for one client to read ahead
@@ -157,7 +157,7 @@ def test_new_client_reclaims_read_ahead_memory() -> None:
 
 @pytest.mark.parametrize("damage", ["dark", "rotten"])
 def test_slow_downloads_survive_shard_loss(damage: str) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("key", DATA)
         port = Port(world, MIB)  # too little to read ahead
@@ -177,7 +177,7 @@ def test_slow_downloads_survive_shard_loss(damage: str) -> None:
 
 @pytest.mark.parametrize("change", ["overwritten", "deleted"])
 def test_slow_download_keeps_its_version(change: str) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("key", DATA)
         stored = shard_files(world)
@@ -195,7 +195,7 @@ def test_slow_download_keeps_its_version(change: str) -> None:
             await asyncio.sleep(SHARD_KEEP_INTERVAL_S)
             if active_reads.is_due():
                 await world.spawn(
-                    node.life, active_reads.renew_keeps(world.clock.monotonic() + 5.0)
+                    node.process, active_reads.renew_keeps(world.clock.monotonic() + 5.0)
                 )
         await slow
         assert not active_reads.is_due()

@@ -14,7 +14,7 @@ import pytest
 from node.errors import HoldfastError, NoSuchKey, TargetFailed
 from node.limits import QUIET_AFTER_S, SUSPECT_AFTER_S
 from node.rpc.methods import Method
-from tests.fakes.cluster_world import HOP_S, ClusterWorld, content, simulate
+from tests.fakes.in_process_cluster import HOP_S, InProcessCluster, content, simulate
 
 SMALL, STAGED = 3_000, 1_100_000
 CLIENTS = 9
@@ -24,7 +24,7 @@ BOUND_S = 1.25  # per request
 class Stalls:
     """Sequential clients that record the duration of each request."""
 
-    def __init__(self, world: ClusterWorld) -> None:
+    def __init__(self, world: InProcessCluster) -> None:
         self.world = world
         self.took: list[tuple[float, float, str]] = []  # (seconds, begin, what)
         self.failed: list[str] = []
@@ -65,7 +65,7 @@ class Stalls:
 def test_power_off_stalls_no_request_for_long(victim: int, shared: bool) -> None:
     """Node 1 is the first choice for reads and lock queues, and node 4 the last."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         stalls = Stalls(world)
         survivors = [number for number in (1, 2, 3, 4) if number != victim]
@@ -97,10 +97,10 @@ def test_power_off_stalls_no_request_for_long(victim: int, shared: bool) -> None
 def test_read_fails_if_only_an_unresponsive_node_has_the_shards() -> None:
     """Node 3 missed the object and node 1 is unresponsive: the rest suffices for the record but not for the data."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         world.power_off(3)
-        await world.notice()
+        await world.detect_failures()
         await world.put("key", content(SMALL, 1))
         await world.power_on(3)
         world.power_off(1)
@@ -116,7 +116,7 @@ def test_read_fails_if_only_an_unresponsive_node_has_the_shards() -> None:
 def test_read_does_not_wait_for_node_lost_after_responding() -> None:
     """A write is half done, one response is late, and node 4 loses power right after its response."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         _, two, three, four = world.names
         await world.bucket()
         await world.put("key", content(SMALL, 1), at=1)
@@ -138,7 +138,7 @@ def test_read_does_not_wait_for_node_lost_after_responding() -> None:
         began = world.clock.monotonic()
         assert await world.get("key", at=3) == content(SMALL, 2)
         assert world.clock.monotonic() - began < BOUND_S
-        assert not late and not world.node(4).life.alive
+        assert not late and not world.node(4).process.alive
         writing.cancel()
 
     simulate(scenario)
@@ -151,7 +151,7 @@ def test_write_retries_broken_link_without_waiting_for_offline_node(
 ) -> None:
     """Node 2 is healthy and needed for the quorum, but its commit response is lost."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("key", content(SMALL, 1))
         peers, target, broken = world.node(1).peers, world.names[1], list[bytes]()
@@ -185,7 +185,7 @@ def test_upload_uses_skipped_node_without_waiting_for_offline_node(
 ) -> None:
     """Node 2 missed the upload but is healthy, so it gets the data and node 4's vote is not awaited."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("key", content(STAGED, 1))
         unheard = [world.names[1]]
@@ -209,7 +209,7 @@ def test_upload_uses_skipped_node_without_waiting_for_offline_node(
 def test_lock_server_order_changes_only_when_a_node_is_suspect() -> None:
     """On a busy machine only some nodes see late heartbeats; two lock queues would split the votes."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         first = world.names[0]
         world.power_off(1)
         await asyncio.sleep(QUIET_AFTER_S + 0.1)
@@ -224,10 +224,10 @@ def test_lock_server_order_changes_only_when_a_node_is_suspect() -> None:
 def test_write_uses_avoided_node_if_quorum_needs_it() -> None:
     """Node 4 is offline and the upload to node 2 broke, so node 2 gets the data although it is avoided."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         slow, node = world.names[1], world.node(1)
         node.engine.cluster.avoided_for_writes = lambda: [slow]
         open_upload, broken = node.peers.open_upload, [slow]

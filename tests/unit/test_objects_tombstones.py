@@ -10,16 +10,16 @@ from node.errors import NoSuchKey
 from node.limits import MIB
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from tests.fakes.cluster_world import ClusterWorld, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 
 
-async def collect(world: ClusterWorld, key: str, slots: range = range(16)) -> None:
+async def collect(world: InProcessCluster, key: str, slots: range = range(16)) -> None:
     """Collects a tombstone in these slots, after checking that it is every drive's only, committed entry."""
     name = b"bucket\0" + key.encode()
     view = world.node(1).engine.cluster.views[0]
     node = world.node(1)
     states = await world.spawn(
-        node.life,
+        node.process,
         node.engine.data_path.repairer.ask(
             view, {slot: drive_ops.Read(name) for slot in range(16)}, world.clock.monotonic() + 5
         ),
@@ -28,11 +28,11 @@ async def collect(world: ClusterWorld, key: str, slots: range = range(16)) -> No
     assert all(len(state.entries) == 1 and state.entries[0].decided for state in states.values())
     ask = {slot: drive_ops.Collect(name, epoch) for slot in slots}
     await world.spawn(
-        node.life, node.engine.data_path.repairer.ask(view, ask, world.clock.monotonic() + 5)
+        node.process, node.engine.data_path.repairer.ask(view, ask, world.clock.monotonic() + 5)
     )
 
 
-async def raise_floors(world: ClusterWorld, by: int) -> None:
+async def raise_floors(world: InProcessCluster, by: int) -> None:
     """Raises all floors by writing another key `by` times, deleting it and collecting its tombstone."""
     for number in range(by):
         await world.put("other", b"%d" % number)
@@ -41,7 +41,7 @@ async def raise_floors(world: ClusterWorld, by: int) -> None:
     await collect(world, "other")
 
 
-async def raise_floor_above_missed_write(world: ClusterWorld, data: bytes) -> None:
+async def raise_floor_above_missed_write(world: InProcessCluster, data: bytes) -> None:
     """Lets two drives miss the write of "k", and leaves repair paused."""
     for disk in world.disks[world.names[3]][:2]:
         disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
@@ -58,13 +58,13 @@ async def raise_floor_above_missed_write(world: ClusterWorld, data: bytes) -> No
 
 
 def test_returning_node_does_not_resurrect_deleted_keys() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for key, size in (("small", 3_000), ("large", 2 * MIB)):
             await world.put(key, content(size))
         await world.repair()
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         for key in ("small", "large"):
             await world.delete(key)
         await world.power_on(4)
@@ -80,7 +80,7 @@ def test_returning_node_does_not_resurrect_deleted_keys() -> None:
 
 
 def test_keys_stay_usable_after_floors_rise() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", b"before")
         await raise_floors(world, 5)
@@ -101,7 +101,7 @@ def test_keys_stay_usable_after_floors_rise() -> None:
 
 @pytest.mark.parametrize("size", [3_000, 2 * MIB])
 def test_repair_rewrites_live_key_below_floor(size: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await raise_floor_above_missed_write(world, content(size))
         assert (await world.census()).by_shards[14] == 1
@@ -117,7 +117,7 @@ def test_repair_rewrites_live_key_below_floor(size: int) -> None:
 
 
 def test_half_collected_tombstone_still_deletes() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(3_000))
         await world.delete("k")

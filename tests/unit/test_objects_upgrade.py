@@ -11,7 +11,7 @@ from node.model.checksums import ALGORITHMS
 from node.model.objects import NewObject
 from node.shards.bodies import BytesBody
 from tests.fakes.checksums import checksum
-from tests.fakes.cluster_world import ClusterWorld
+from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.virtual_time import run_virtual
 
 DATA = b"123456789"
@@ -29,20 +29,20 @@ class Summed(BytesBody):
 def test_new_checksums_are_stored_once_every_node_supports_them() -> None:
     """An older node would fail to copy such an object and to store a part of such an upload."""
 
-    async def kept(world: ClusterWorld, algorithm: str) -> dict[str, str]:
+    async def kept(world: InProcessCluster, algorithm: str) -> dict[str, str]:
         new = NewObject()
         record = await world.on(
             1, lambda o, d: o.put("bucket", "k", Summed(algorithm), new, deadline=d)
         )
         return record.checksums
 
-    async def begin(world: ClusterWorld, algorithm: str) -> str:
+    async def begin(world: InProcessCluster, algorithm: str) -> str:
         new = NewObject(checksum_algorithm=algorithm, checksum_type="COMPOSITE")
         upload = await world.on(1, lambda o, d: o.create_upload("bucket", "k", new, deadline=d))
         return upload.checksum_algorithm
 
     async def scenario() -> None:
-        async with ClusterWorld() as world:
+        async with InProcessCluster() as world:
             await world.on(1, lambda o, d: o.create_bucket("bucket", "me", deadline=d))
             world.node(3).membership.publish(LEVEL, CHECKSUMS - 1)
             await world.until(lambda: not world.node(1).engine.cluster.supports(CHECKSUMS))

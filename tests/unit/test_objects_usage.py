@@ -18,17 +18,17 @@ from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.shards.bodies import BytesBody
 from node.storage_engine.catalog import rows
-from tests.fakes.cluster_world import ClusterWorld, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, simulate
 
 SETTLED_S = 2.0  # until every drive has the commit notification
 _ALL = drive_ops.Recount(1000)
 
 
-async def usage(world: ClusterWorld, bucket: str = "bucket", at: int = 1) -> BucketUsage:
+async def usage(world: InProcessCluster, bucket: str = "bucket", at: int = 1) -> BucketUsage:
     return (await world.on(at, lambda o, d: o.usage([bucket], deadline=d)))[bucket]
 
 
-async def listed(world: ClusterWorld, bucket: str) -> BucketUsage:
+async def listed(world: InProcessCluster, bucket: str) -> BucketUsage:
     """Computes the usage from a listing."""
     page = await world.on(1, lambda o, d: o.list_versions(bucket, deadline=d))
     objects = [v.size for v in page.versions if v.is_latest and not v.is_marker]
@@ -41,7 +41,7 @@ async def listed(world: ClusterWorld, bucket: str) -> BucketUsage:
     )
 
 
-async def versioned(world: ClusterWorld, name: str) -> None:
+async def versioned(world: InProcessCluster, name: str) -> None:
     await world.bucket(name)
     await world.on(
         1,
@@ -53,14 +53,14 @@ async def versioned(world: ClusterWorld, name: str) -> None:
 
 @pytest.mark.parametrize("seed", range(6))
 def test_usage_matches_listings(seed: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         rng = random.Random(seed)
         await world.bucket("plain")
         await versioned(world, "kept")
 
         async def change(count: int) -> None:
             for _ in range(count):
-                at = rng.choice([n for n in range(1, 5) if world.node(n).life.alive])
+                at = rng.choice([n for n in range(1, 5) if world.node(n).process.alive])
                 bucket, key = rng.choice(["plain", "kept"]), rng.choice("abcdef")
                 if rng.random() < 0.7:
                     await world.put(key, bytes(rng.randrange(2000)), at=at, bucket=bucket)
@@ -76,7 +76,7 @@ def test_usage_matches_listings(seed: int) -> None:
         await agree()
         dark = rng.randrange(2, 5)
         world.power_off(dark)
-        await world.notice()
+        await world.detect_failures()
         await change(10)
         await agree()
         await world.power_on(dark)  # its counters are stale
@@ -87,7 +87,7 @@ def test_usage_matches_listings(seed: int) -> None:
             for drive in node.drives:
                 assert not drive.catalog.tallies.recount(_ALL)[0].corrected
         total = await world.spawn(
-            world.node(1).life, world.node(1).engine.usages.refresh(deadline=1e9)
+            world.node(1).process, world.node(1).engine.usages.refresh(deadline=1e9)
         )
         shown = [await listed(world, bucket) for bucket in ("plain", "kept")]
         assert total is not None
@@ -98,7 +98,7 @@ def test_usage_matches_listings(seed: int) -> None:
 
 
 def test_an_upload_counts_once_it_is_completed() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload = await world.on(
             1, lambda o, d: o.create_upload("bucket", "k", NewObject(), deadline=d)
@@ -125,7 +125,7 @@ def test_an_upload_counts_once_it_is_completed() -> None:
 
 
 def test_drives_without_counters_are_ignored_and_recounted() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", b"12345")
         await asyncio.sleep(SETTLED_S)
@@ -141,7 +141,7 @@ def test_drives_without_counters_are_ignored_and_recounted() -> None:
         failing = drives[0].disk
         failing.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Recount) else None
         for node in world.up():
-            await world.spawn(node.life, node.engine.recounter.run_once())
+            await world.spawn(node.process, node.engine.recounter.run_once())
         assert await usage(world) == BucketUsage(objects=1, size_bytes=5)
         assert [bool(drive.catalog.tallies.counted_s) for drive in drives] == [False] + [True] * 15
 
@@ -149,7 +149,7 @@ def test_drives_without_counters_are_ignored_and_recounted() -> None:
 
 
 def test_recount_corrects_and_reports_wrong_counter() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", b"12345")
         await asyncio.sleep(SETTLED_S)
@@ -159,12 +159,12 @@ def test_recount_corrects_and_reports_wrong_counter() -> None:
         corrected: list[int] = []
         node.metrics.usage_corrected = corrected.append
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
-        await world.spawn(node.life, node.engine.recounter.run_once())
+        await world.spawn(node.process, node.engine.recounter.run_once())
         assert not corrected  # no recount is due
         for drive in node.drives:
             drive.catalog.tallies.counted_s -= RECOUNT_EVERY_S
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
-        await world.spawn(node.life, node.engine.recounter.run_once())
+        await world.spawn(node.process, node.engine.recounter.run_once())
         assert sorted(corrected) == [0, 0, 0, 1]
         assert tallies.report(drive_ops.Tallies(("bucket",)))[0] == drive_ops.BucketUsages(
             (drive_ops.UsageCounts(1, 5),)
@@ -173,7 +173,7 @@ def test_recount_corrects_and_reports_wrong_counter() -> None:
     simulate(scenario)
 
 
-async def limited(world: ClusterWorld, quota: Quota) -> None:
+async def limited(world: InProcessCluster, quota: Quota) -> None:
     await world.on(
         1,
         lambda o, d: o.configure_bucket(
@@ -183,7 +183,7 @@ async def limited(world: ClusterWorld, quota: Quota) -> None:
 
 
 def test_a_write_beyond_the_quota_is_refused_before_its_body_is_read() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("a", bytes(600))
         await asyncio.sleep(SETTLED_S)
@@ -209,7 +209,7 @@ def test_a_write_beyond_the_quota_is_refused_before_its_body_is_read() -> None:
 
 
 def test_quota_is_not_enforced_while_usage_is_unknown() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await limited(world, Quota(size_bytes=1))
         for node in world.up():

@@ -21,26 +21,26 @@ from node.model.listings import ListedVersion
 from node.model.objects import Conditions, NewObject
 from node.protocol import record as records
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import ClusterWorld, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
 
 
-async def versioned(world: ClusterWorld, state: str = "Enabled", at: int = 1) -> None:
+async def versioned(world: InProcessCluster, state: str = "Enabled", at: int = 1) -> None:
     def change(settings: dict[str, str]) -> None:
         settings["versioning"] = state
 
     await world.on(at, lambda o, d: o.configure_bucket("bucket", change, at_once=True, deadline=d))
 
 
-async def put(world: ClusterWorld, key: str, data: bytes, at: int = 1) -> str:
+async def put(world: InProcessCluster, key: str, data: bytes, at: int = 1) -> str:
     record = await world.on(
         at, lambda o, d: o.put("bucket", key, BytesBody(data), NewObject(), deadline=d)
     )
     return record.version_id or "null"
 
 
-async def get(world: ClusterWorld, key: str, version: str = "", at: int = 2) -> bytes:
+async def get(world: InProcessCluster, key: str, version: str = "", at: int = 2) -> bytes:
     async def read(objects, deadline):
         reading = await objects.get("bucket", key, version=version, deadline=deadline)
         return b"".join([bytes(chunk) async for chunk in reading.chunks()])
@@ -48,13 +48,13 @@ async def get(world: ClusterWorld, key: str, version: str = "", at: int = 2) -> 
     return await world.on(at, read)
 
 
-async def delete(world: ClusterWorld, key: str, version: str = "", at: int = 3) -> str:
+async def delete(world: InProcessCluster, key: str, version: str = "", at: int = 3) -> str:
     """Returns the id of the new delete marker or of the deleted version."""
     record = await world.on(at, lambda o, d: o.delete("bucket", key, version=version, deadline=d))
     return "" if record is None else record.version_id or "null"
 
 
-async def versions(world: ClusterWorld, **options: object) -> list[ListedVersion]:
+async def versions(world: InProcessCluster, **options: object) -> list[ListedVersion]:
     """Returns all versions, across pages."""
     found: list[ListedVersion] = []
     after = {}
@@ -70,7 +70,7 @@ async def versions(world: ClusterWorld, **options: object) -> list[ListedVersion
 
 @pytest.mark.parametrize("size", [0, SMALL, LARGE])
 def test_every_version_is_kept_until_it_is_deleted_by_its_id(size: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         first = content(size, 1)
         assert await put(world, "k", first) == "null"
@@ -103,7 +103,7 @@ def test_every_version_is_kept_until_it_is_deleted_by_its_id(size: int) -> None:
 
 
 def test_a_delete_hides_and_its_marker_can_be_deleted() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await versioned(world)
         one = await put(world, "k", b"one")
@@ -130,7 +130,7 @@ def test_a_delete_hides_and_its_marker_can_be_deleted() -> None:
 
 
 def test_suspended_versioning_has_one_null_version() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await put(world, "k", b"before")
         await versioned(world)
@@ -152,7 +152,7 @@ def test_suspended_versioning_has_one_null_version() -> None:
 def test_versions_keep_write_order_when_clock_goes_back(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         now = type(world.clock).now
         order = []
@@ -171,7 +171,7 @@ def test_versions_keep_write_order_when_clock_goes_back(
 
 
 def test_node_with_stale_versioning_state_overwrites_nothing() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await put(world, "k", b"old", at=3)  # this node caches the bucket as unversioned
         await versioned(world, at=1)
@@ -182,7 +182,7 @@ def test_node_with_stale_versioning_state_overwrites_nothing() -> None:
 
 
 def test_concurrent_writers_lose_no_version() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await versioned(world)
 
@@ -216,7 +216,7 @@ def test_concurrent_writers_lose_no_version() -> None:
 def test_concurrently_deleted_versions_stay_deleted() -> None:
     for moment in range(8):
 
-        async def scenario(world: ClusterWorld, moment: int = moment) -> None:
+        async def scenario(world: InProcessCluster, moment: int = moment) -> None:
             await world.bucket()
             await versioned(world)
             ids = [await put(world, "k", b"%d" % number) for number in range(4)]
@@ -232,7 +232,7 @@ def test_concurrently_deleted_versions_stay_deleted() -> None:
 
 
 def test_version_listing_pages_with_prefixes_and_delimiters() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await versioned(world)
         for key in ("a", "a/1", "a/2", "a0", "b/x", "c"):
@@ -259,7 +259,7 @@ def test_version_listing_pages_with_prefixes_and_delimiters() -> None:
 
 
 def test_noncurrent_version_can_be_tagged() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await versioned(world)
         old, new = await put(world, "k", content(LARGE, 1)), await put(world, "k", b"new")
@@ -280,7 +280,7 @@ def test_noncurrent_version_can_be_tagged() -> None:
 def test_power_off_during_overwrite_keeps_each_version_once() -> None:
     for moment in range(0, 60, 4):
 
-        async def scenario(world: ClusterWorld, moment: int = moment) -> None:
+        async def scenario(world: InProcessCluster, moment: int = moment) -> None:
             await world.bucket()
             await versioned(world)
             first = await put(world, "k", content(SMALL, 1), at=2)
@@ -295,7 +295,7 @@ def test_power_off_during_overwrite_keeps_each_version_once() -> None:
             try:
                 await put(world, "k", content(SMALL, 2), at=1)
             except Exception:
-                await world.notice()
+                await world.detect_failures()
             world.on_send = lambda sender, target, what: None
             assert await get(world, "k", first) == content(SMALL, 1)
             ids = [v.version_id for v in await versions(world)]
@@ -307,7 +307,7 @@ def test_power_off_during_overwrite_keeps_each_version_once() -> None:
 
 @pytest.mark.parametrize("delay", [0.0, 0.002, 0.004, 0.008, 0.016])
 def test_a_version_deleted_during_an_overwrite_stays_deleted(delay: float) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await versioned(world)
         first = await put(world, "k", b"first")

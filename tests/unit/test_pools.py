@@ -16,20 +16,20 @@ from node.errors import ClientError, Unavailable
 from node.status import pools as pool_facts
 from tests.fakes.virtual_time import LoopClock
 from tests.unit.forming_world import PowerOff
-from tests.unit.pool_world import FIRST, GROWN, PoolWorld
+from tests.unit.pool_cluster import FIRST, GROWN, PoolCluster
 
 SOON = 1e9
 
 
 @pytest.fixture
-async def world() -> AsyncIterator[PoolWorld]:
-    world = PoolWorld()
+async def world() -> AsyncIterator[PoolCluster]:
+    world = PoolCluster()
     await world.formed()
     yield world
     await world.close()
 
 
-async def test_listed_nodes_wait_for_pool_add(world: PoolWorld) -> None:
+async def test_listed_nodes_wait_for_pool_add(world: PoolCluster) -> None:
     await world.step()
     assert world.node(5).forming.cluster is None
     assert "run `holdfast pool add`" in world.node(5).forming.waiting_for[0]
@@ -37,13 +37,13 @@ async def test_listed_nodes_wait_for_pool_add(world: PoolWorld) -> None:
     assert world.node(1).cluster.nodes == tuple(f"node{n}:9002" for n in (1, 2, 3, 4))
 
 
-async def test_a_pool_joins_and_gets_its_share_when_it_serves(world: PoolWorld) -> None:
+async def test_a_pool_joins_and_gets_its_share_when_it_serves(world: PoolCluster) -> None:
     assert await world.node(2).pools.add(None, deadline=SOON) == 1
     joined = world.node(2).topology
     assert (joined.weights[1], joined.former_weights, joined.revision) == (0, None, 0)
     assert {joined.home("bucket", f"key{n}").pool for n in range(50)} == {0}
     await world.until("moving")
-    topologies = [node.topology for node in world.living()]
+    topologies = [node.topology for node in world.online()]
     assert len(topologies) == 8 and {t.revision for t in topologies} == {1}
     moving = topologies[7]
     assert moving.weights == (2000, 2000) and moving.former_weights == (2000, 0)
@@ -54,7 +54,7 @@ async def test_a_pool_joins_and_gets_its_share_when_it_serves(world: PoolWorld) 
     assert world.drives.format("node8:9002", 1).state is State.FORMED
 
 
-async def test_rebalance_ends_once_and_only_for_its_revision(world: PoolWorld) -> None:
+async def test_rebalance_ends_once_and_only_for_its_revision(world: PoolCluster) -> None:
     await world.node(1).pools.add(None, deadline=SOON)
     with pytest.raises(ClientError, match="not 1 with keys on the move"):
         await world.node(1).forming.end_of_move(1)
@@ -70,20 +70,20 @@ async def test_rebalance_ends_once_and_only_for_its_revision(world: PoolWorld) -
     assert len(topology.lock_servers) == 8
 
 
-async def test_one_change_at_a_time(world: PoolWorld) -> None:
+async def test_one_change_at_a_time(world: PoolCluster) -> None:
     await world.node(1).pools.add(None, deadline=SOON)
     with pytest.raises(ClientError, match="one change at a time"):
         await world.node(3).pools.drain(0, force=False, deadline=SOON)
 
 
-async def _with_two_pools(world: PoolWorld) -> None:
+async def _with_two_pools(world: PoolCluster) -> None:
     await world.node(1).pools.add(None, deadline=SOON)
     await world.until("moving")
     await world.node(1).forming.end_of_move(1)
     await world.until("")
 
 
-async def test_drained_pool_is_removed_and_set_numbers_stay(world: PoolWorld) -> None:
+async def test_drained_pool_is_removed_and_set_numbers_stay(world: PoolCluster) -> None:
     await _with_two_pools(world)
     with pytest.raises(ClientError, match="pool drain 1"):
         await world.node(5).pools.remove(0, deadline=SOON)
@@ -111,7 +111,7 @@ async def test_drained_pool_is_removed_and_set_numbers_stay(world: PoolWorld) ->
     assert "taken out of the cluster" in world.node(4).forming.waiting_for[0]
 
 
-async def test_drain_needs_enough_free_space(world: PoolWorld) -> None:
+async def test_drain_needs_enough_free_space(world: PoolCluster) -> None:
     await _with_two_pools(world)
     world.free_gib = 300  # of 1000 per node
     with pytest.raises(ClientError, match="holds up to 1400 GiB and the others have room for 600"):
@@ -120,7 +120,7 @@ async def test_drain_needs_enough_free_space(world: PoolWorld) -> None:
     assert world.node(1).topology.weights == (0, 2000)
 
 
-async def test_pool_add_needs_all_nodes_online_with_the_same_volumes(world: PoolWorld) -> None:
+async def test_pool_add_needs_all_nodes_online_with_the_same_volumes(world: PoolCluster) -> None:
     world.start(3, volumes=FIRST)
     await world.node(3).running
     with pytest.raises(ClientError, match="node3:9002 have another HOLDFAST_VOLUMES"):
@@ -133,7 +133,7 @@ async def test_pool_add_needs_all_nodes_online_with_the_same_volumes(world: Pool
     assert world.drives.content["node5:9002", 0] == b""
 
 
-async def test_offline_node_delays_a_new_pool(world: PoolWorld) -> None:
+async def test_offline_node_delays_a_new_pool(world: PoolCluster) -> None:
     await world.node(1).pools.add(None, deadline=SOON)
     world.stop(3)
     for _ in range(3):
@@ -144,7 +144,7 @@ async def test_offline_node_delays_a_new_pool(world: PoolWorld) -> None:
     await world.until("moving")
 
 
-async def test_older_node_blocks_pool_add(world: PoolWorld) -> None:
+async def test_older_node_blocks_pool_add(world: PoolCluster) -> None:
     before = dict(world.drives.content)
     world.node(2).level = 1
     with pytest.raises(ClientError, match="feature level 2, which node2:9002 lack"):
@@ -153,7 +153,7 @@ async def test_older_node_blocks_pool_add(world: PoolWorld) -> None:
 
 
 @pytest.mark.parametrize("writes", range(11))
-async def test_power_off_during_pool_add_is_atomic(world: PoolWorld, writes: int) -> None:
+async def test_power_off_during_pool_add_is_atomic(world: PoolCluster, writes: int) -> None:
     world.drives.writes_left = writes
     died = False
     try:
@@ -171,10 +171,10 @@ async def test_power_off_during_pool_add_is_atomic(world: PoolWorld, writes: int
         assert world.node(1).cluster.revision == 0
         await world.node(4).pools.add(None, deadline=SOON)
     await world.until("moving")
-    assert len({node.cluster.matrix for node in world.living()}) == 1
+    assert len({node.cluster.matrix for node in world.online()}) == 1
 
 
-async def test_offline_node_is_replaced_under_another_name(world: PoolWorld) -> None:
+async def test_offline_node_is_replaced_under_another_name(world: PoolCluster) -> None:
     renamed = GROWN.replace("node{1...4}:9002/data/disk{1...2}", _listed(1, 2, 9, 4))
     world.drives.content |= {("node9:9002", drive): b"" for drive in range(2)}
     await _with_two_pools(world)
@@ -205,7 +205,7 @@ def _listed(*numbers: int) -> str:
     return " ".join(f"node{n}:9002/data/disk{{1...2}}" for n in numbers)
 
 
-async def test_feature_level_cannot_drop_below_what_the_cluster_uses(world: PoolWorld) -> None:
+async def test_feature_level_cannot_drop_below_what_the_cluster_uses(world: PoolCluster) -> None:
     settings = replace(world.node(2).settings, feature_level=1)
     check_against(settings, world.node(2).cluster)
     await world.node(1).pools.add(None, deadline=SOON)
@@ -213,7 +213,7 @@ async def test_feature_level_cannot_drop_below_what_the_cluster_uses(world: Pool
         check_against(settings, world.node(1).cluster)
 
 
-async def test_pool_status(world: PoolWorld) -> None:
+async def test_pool_status(world: PoolCluster) -> None:
     node = world.node(1)
 
     def states() -> list[tuple[int | None, str, float]]:

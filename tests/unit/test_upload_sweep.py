@@ -14,13 +14,19 @@ from node.model.objects import NewObject
 from node.objects.upload_records import UploadRecords
 from node.quorum.lookup import Lookup
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import TICKET_S, ClusterWorld, Dark, content, simulate
+from tests.fakes.in_process_cluster import (
+    REQUEST_TIMEOUT_S,
+    InProcessCluster,
+    NodePoweredOff,
+    content,
+    simulate,
+)
 from tests.unit.test_objects_versions import versioned, versions
 
 DATA = content(40_000, 7)
 
 
-async def begin(world: ClusterWorld, key: str, bucket: str = "bucket") -> tuple[str, str]:
+async def begin(world: InProcessCluster, key: str, bucket: str = "bucket") -> tuple[str, str]:
     """Starts an upload with one part. Returns the upload id and the part's ETag."""
     info = await world.on(1, lambda o, d: o.create_upload(bucket, key, NewObject(), deadline=d))
     part = await world.on(
@@ -30,7 +36,7 @@ async def begin(world: ClusterWorld, key: str, bucket: str = "bucket") -> tuple[
     return info.upload_id, part.etag
 
 
-async def complete(world: ClusterWorld, key: str, upload: str, etag: str, at: int) -> None:
+async def complete(world: InProcessCluster, key: str, upload: str, etag: str, at: int) -> None:
     chosen = (CompletedPart(number=1, etag=etag),)
     await world.on(
         at,
@@ -38,28 +44,28 @@ async def complete(world: ClusterWorld, key: str, upload: str, etag: str, at: in
     )
 
 
-async def sweep(world: ClusterWorld) -> list[int]:
+async def sweep(world: InProcessCluster) -> list[int]:
     """Runs the sweep on every node. Returns how many uploads each removed."""
-    deadline = world.clock.monotonic() + TICKET_S
+    deadline = world.clock.monotonic() + REQUEST_TIMEOUT_S
     return [
-        await world.spawn(node.life, node.engine.upload_sweep.round(deadline=deadline))
+        await world.spawn(node.process, node.engine.upload_sweep.round(deadline=deadline))
         for node in world.up()
     ]
 
 
-async def uploads(world: ClusterWorld) -> list[str]:
+async def uploads(world: InProcessCluster) -> list[str]:
     page = await world.on(4, lambda o, d: o.list_uploads("bucket", deadline=d))
     return [upload.key for upload in page.uploads]
 
 
-def files(world: ClusterWorld) -> int:
+def files(world: InProcessCluster) -> int:
     return sum(len(disk.files) for disk in world.all_disks())
 
 
 def test_completed_upload_is_swept_after_power_off(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload, etag = await begin(world, "k")
         with monkeypatch.context() as patched:
@@ -85,7 +91,7 @@ async def _die(*_: object) -> None:
 
 @pytest.mark.parametrize("message", range(15, 60, 5))
 def test_interrupted_abort_leaves_no_files(message: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload, _ = await begin(world, "k")
         await asyncio.sleep(5)
@@ -94,15 +100,15 @@ def test_interrupted_abort_leaves_no_files(message: int) -> None:
         def count(sender: str, target: str, what: str) -> None:
             nonlocal sent
             sent += sender == world.names[1]
-            if sent == message and world.node(2).life.alive:
+            if sent == message and world.node(2).process.alive:
                 world.power_off(2)
 
         world.on_send = count
-        with contextlib.suppress(Dark):
+        with contextlib.suppress(NodePoweredOff):
             await world.on(2, lambda o, d: o.abort_upload("bucket", "k", upload, deadline=d))
         await asyncio.sleep(1)
         world.on_send = lambda sender, target, what: None
-        if not world.node(2).life.alive:
+        if not world.node(2).process.alive:
             await world.power_on(2)
         await world.repair()
         if await uploads(world):
@@ -115,14 +121,14 @@ def test_interrupted_abort_leaves_no_files(message: int) -> None:
 
 
 def test_active_upload_is_kept() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", b"there before")
         upload, etag = await begin(world, "k")
         await begin(world, "other")
         assert await sweep(world) == [0, 0, 0, 0]
         world.power_off(1)
-        await world.notice()
+        await world.detect_failures()
         assert await sweep(world) == [0, 0, 0], "the next node does it now"
         await complete(world, "k", upload, etag, at=2)
         assert await world.get("k", at=2) == DATA
@@ -132,12 +138,12 @@ def test_active_upload_is_kept() -> None:
 
 
 def test_uploads_of_deleted_bucket_are_swept() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket("gone")
         upload, _ = await begin(world, "k", "gone")
         await world.on(2, lambda o, d: o.delete_bucket("gone", deadline=d))
         world.power_off(2)  # before it has removed the bucket's uploads
-        await world.notice()
+        await world.detect_failures()
         await asyncio.sleep(10)  # until the bucket caches expire
         assert sum(await sweep(world)) == 1
         await world.bucket("gone", at=3)
@@ -147,7 +153,7 @@ def test_uploads_of_deleted_bucket_are_swept() -> None:
     simulate(scenario)
 
 
-async def leftovers(world: ClusterWorld, monkeypatch: pytest.MonkeyPatch, *keys: str) -> None:
+async def leftovers(world: InProcessCluster, monkeypatch: pytest.MonkeyPatch, *keys: str) -> None:
     """Completes uploads without their cleanup."""
     begun = [(key, *await begin(world, key)) for key in keys]
     with monkeypatch.context() as patched:
@@ -157,7 +163,7 @@ async def leftovers(world: ClusterWorld, monkeypatch: pytest.MonkeyPatch, *keys:
 
 
 def test_unreadable_key_blocks_no_other_upload(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await leftovers(world, monkeypatch, "a", "b", "c")
         locate = Lookup.locate
@@ -176,7 +182,7 @@ def test_unreadable_key_blocks_no_other_upload(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_sweep_resumes_across_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await leftovers(world, monkeypatch, *"abcdefgh")
         locate = Lookup.locate
@@ -191,7 +197,7 @@ def test_sweep_resumes_across_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
         for _ in range(4):
             with contextlib.suppress(Unavailable):
                 until = world.clock.monotonic() + 3.5
-                await world.spawn(node.life, node.engine.upload_sweep.round(deadline=until))
+                await world.spawn(node.process, node.engine.upload_sweep.round(deadline=until))
         assert await uploads(world) == []
 
     simulate(scenario)
@@ -200,7 +206,7 @@ def test_sweep_resumes_across_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("dark", [False, True])
 @pytest.mark.parametrize("completed", [False, True])
 def test_finished_upload_is_unlisted_before_the_response(completed: bool, dark: bool) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload, etag = await begin(world, "k")
         if dark:
@@ -221,7 +227,7 @@ def test_finished_upload_is_unlisted_before_the_response(completed: bool, dark: 
 def test_retried_completion_creates_one_version(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await versioned(world)
         upload, etag = await begin(world, "k")

@@ -13,14 +13,14 @@ from node.limits import EPOCH_CACHE_KEYS, LOCK_LEASE_S, QUIET_AFTER_S
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.quorum.epoch_cache import EpochCache
-from tests.fakes.cluster_world import ClusterWorld, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, simulate
 from tests.unit.test_objects_tombstones import collect
 
 
 class Traffic:
     """Counts RPCs by method and drive operations by name."""
 
-    def __init__(self, world: ClusterWorld) -> None:
+    def __init__(self, world: InProcessCluster) -> None:
         self.sent: collections.Counter[str] = collections.Counter()
         self.asked: collections.Counter[str] = collections.Counter()
 
@@ -39,12 +39,12 @@ class Traffic:
         self.asked.clear()
 
 
-async def everywhere(world: ClusterWorld, key: str = "k") -> set[bytes]:
+async def everywhere(world: InProcessCluster, key: str = "k") -> set[bytes]:
     return {await world.get(key, at=node) for node in (1, 2, 3, 4)}
 
 
 def test_new_key_and_repeated_writes_take_one_round() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("other", b"v")  # caches the bucket
         traffic = Traffic(world)
@@ -66,7 +66,7 @@ def test_new_key_and_repeated_writes_take_one_round() -> None:
 
 
 def test_overwrite_from_another_node_takes_one_round() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         traffic = Traffic(world)
         for turn in range(8):
@@ -88,7 +88,7 @@ def test_overwrite_from_another_node_takes_one_round() -> None:
 
 
 def test_wrong_guess_loses_no_write() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         traffic = Traffic(world)
         for node in world.nodes.values():  # no node learns of the others' writes
@@ -115,7 +115,7 @@ def test_wrong_guess_loses_no_write() -> None:
 
 
 def test_guess_adapts_to_raised_floors() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for turn in range(3):
             await world.put(f"old{turn}", b"v")
@@ -136,9 +136,9 @@ def test_guess_adapts_to_raised_floors() -> None:
     simulate(scenario)
 
 
-def hold(world: ClusterWorld, numbers: tuple[int, ...]) -> Owner:
+def hold(world: InProcessCluster, numbers: tuple[int, ...]) -> Owner:
     """Takes the lock of bucket/k on these nodes' lock servers for another owner."""
-    owner = Owner(world.names[3], world.node(4).life.incarnation, 99)
+    owner = Owner(world.names[3], world.node(4).process.incarnation, 99)
     now = asyncio.get_running_loop().time()
     for number in numbers:
         table = world.node(number).engine.locks.table
@@ -146,7 +146,7 @@ def hold(world: ClusterWorld, numbers: tuple[int, ...]) -> Owner:
     return owner
 
 
-def let_go(world: ClusterWorld, owner: Owner) -> None:
+def let_go(world: InProcessCluster, owner: Owner) -> None:
     now = asyncio.get_running_loop().time()
     for node in world.nodes.values():
         node.engine.locks.table.release(Release(("object:bucket/k",), owner), now)
@@ -154,7 +154,7 @@ def let_go(world: ClusterWorld, owner: Owner) -> None:
 
 @pytest.mark.parametrize("held", [(1, 2, 3, 4), (2, 3, 4), (3, 4), (4,)])
 def test_write_waits_for_lock_holder_and_skips_its_drives(held: tuple[int, ...]) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("other", b"v")
         traffic = Traffic(world)
@@ -175,7 +175,7 @@ def test_write_waits_for_lock_holder_and_skips_its_drives(held: tuple[int, ...])
 
 
 def test_lock_timeout_gives_unknown_but_consistent_outcome() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", b"old")
         await asyncio.sleep(1)
@@ -193,7 +193,7 @@ def test_lock_timeout_gives_unknown_but_consistent_outcome() -> None:
 
 
 def test_writers_that_split_the_lock_servers_both_succeed() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("other", b"v", at=1)
         await world.put("other2", b"v", at=4)
@@ -211,7 +211,7 @@ def test_writers_that_split_the_lock_servers_both_succeed() -> None:
 def test_concurrent_creates_succeed_with_a_node_offline(dark: int) -> None:
     """Twelve drives could split 8 to 4, but a write needs 9 to commit and 8 refusals to fail."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         one, other = [number for number in (1, 2, 3, 4) if number != dark][:2]
         await world.keys(at=other)  # caches the bucket, so that both are equally fast
@@ -246,7 +246,7 @@ def test_epoch_cache_is_bounded_and_starts_optimistic() -> None:
 def test_an_attempt_keeps_the_view_that_it_began_with() -> None:
     """Votes from before and after a drive replacement must not add up to a quorum."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("other", b"v")
         views: set[int] = set()

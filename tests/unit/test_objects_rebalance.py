@@ -18,18 +18,18 @@ from node.protocol import record as records
 from node.protocol.record import Kind
 from node.shards.bodies import BytesBody
 from node.storage_engine.catalog import rows
-from tests.fakes.cluster_world import ClusterWorld, Dark, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, content, simulate
 from tests.sim.history import Kind as Did
 from tests.sim.history import Operation, Outcome, linearizable
-from tests.unit.test_objects_faults import rot_inline
+from tests.unit.test_objects_faults import corrupt_inline
 from tests.unit.test_objects_versions import delete, get, put, versioned, versions
 
-SHAPE = {"nodes": 4, "drives": 2, "pools": (2, 2)}
+TWO_POOLS = {"nodes": 4, "drives": 2, "pools": (2, 2)}
 SMALL, LARGE = 3_000, 2 * MIB + 77
 COUNT = 12
 
 
-async def fill(world: ClusterWorld) -> dict[str, bytes]:
+async def fill(world: InProcessCluster) -> dict[str, bytes]:
     """Creates a bucket with small, large, empty and deleted keys. Returns the live keys' data."""
     await world.bucket()
     data = {f"k{n}": content(LARGE if n % 4 == 0 else SMALL, n) for n in range(COUNT)}
@@ -41,25 +41,25 @@ async def fill(world: ClusterWorld) -> dict[str, bytes]:
     return data
 
 
-async def check(world: ClusterWorld, data: dict[str, bytes]) -> None:
+async def check(world: InProcessCluster, data: dict[str, bytes]) -> None:
     for at in (1, 4):
         for key, value in data.items():
             assert await world.get(key, at=at) == value, key
         assert await world.keys(at=at) == sorted(data)
 
 
-async def move(world: ClusterWorld, bound_s: float = 900.0) -> None:
+async def move(world: InProcessCluster, bound_s: float = 900.0) -> None:
     """Runs the rebalancer on every node until the rebalance has finished."""
     async with asyncio.timeout(bound_s):
         while world.former_weights is not None:
             for node in world.up():
-                await world.spawn(node.life, node.engine.resolver.round())
-                await world.spawn(node.life, node.engine.rebalancer.run_once())
-                world.in_life(node.life, node.engine.gauge)
+                await world.spawn(node.process, node.engine.resolver.round())
+                await world.spawn(node.process, node.engine.rebalancer.run_once())
+                world.run_in(node.process, node.engine.gauge)
             await asyncio.sleep(MOVE_GRACE_S / 4)
 
 
-def live_keys(world: ClusterWorld, pool: int) -> set[str]:
+def live_keys(world: InProcessCluster, pool: int) -> set[str]:
     """Returns the keys whose newest version is an object on some drive of the pool."""
     found = set()
     for erasure_set in world.topology(world.names[0]).sets:
@@ -77,9 +77,9 @@ def live_keys(world: ClusterWorld, pool: int) -> set[str]:
 
 
 def test_a_new_pool_takes_its_share_while_the_cluster_is_used() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         data = await fill(world)
-        world.place(1, 1)
+        world.set_weights(1, 1)
         await check(world, data)
         data["k1"] = content(SMALL, 101)
         data["k4"] = content(LARGE, 104)
@@ -106,11 +106,11 @@ def test_a_new_pool_takes_its_share_while_the_cluster_is_used() -> None:
             objects=len(data), size_bytes=sum(map(len, data.values()))
         )
 
-    simulate(scenario, **SHAPE)
+    simulate(scenario, **TWO_POOLS)
 
 
 def test_older_versions_move_with_their_keys() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await versioned(world)
         keys = [f"k{n}" for n in range(8)]
@@ -120,7 +120,7 @@ def test_older_versions_move_with_their_keys() -> None:
         }
         for key in keys:
             await world.put(key, b"newer")
-        world.place(1, 1)
+        world.set_weights(1, 1)
         for key in keys[:3]:  # the older version becomes current before it is relocated
             await delete(world, key, (await versions(world, prefix=key))[0].version_id)
             assert await world.get(key) == await get(world, key, older[key])
@@ -128,25 +128,25 @@ def test_older_versions_move_with_their_keys() -> None:
         for n, key in enumerate(keys):
             assert await get(world, key, older[key]) == content(LARGE if n % 3 else SMALL, n)
 
-    simulate(scenario, **SHAPE)
+    simulate(scenario, **TWO_POOLS)
 
 
 def test_drained_pool_is_empty() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         data = await fill(world)
-        world.place(0, 1)
+        world.set_weights(0, 1)
         await move(world)
         assert live_keys(world, 0) == set()
         await check(world, data)
         await world.on(3, lambda o, d: o.create_bucket("later", "root", deadline=d))
 
-    simulate(scenario, **SHAPE)
+    simulate(scenario, **TWO_POOLS)
 
 
 def test_node_with_stale_placement_refuses_relocated_keys() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         data = await fill(world)
-        world.place(0, 1, only=(1, 3, 4))
+        world.set_weights(0, 1, only=(1, 3, 4))
         only_new = Conditions(if_none_match=("*",))
         await world.put("k1", content(SMALL, 201), at=1)
         for work in (
@@ -157,7 +157,7 @@ def test_node_with_stale_placement_refuses_relocated_keys() -> None:
             with pytest.raises(PlacementChanged):
                 await work()
         assert await world.get("k3", at=2) == data["k3"], "what nobody touched is still right"
-        world.tell((2,))
+        world.publish_topology((2,))
         assert await world.get("k1", at=2) == content(SMALL, 201)
         with pytest.raises(PreconditionFailed):
             await world.on(
@@ -167,11 +167,11 @@ def test_node_with_stale_placement_refuses_relocated_keys() -> None:
                 ),
             )
 
-    simulate(scenario, **SHAPE)
+    simulate(scenario, **TWO_POOLS)
 
 
 def test_an_upload_that_began_before_the_change_completes_after_it() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         parts = [content(5 * MIB, 1), content(5 * MIB, 2), content(SMALL, 3)]
         upload = await world.on(
@@ -190,7 +190,7 @@ def test_an_upload_that_began_before_the_change_completes_after_it() -> None:
             done.append(CompletedPart(number=number, etag=part.etag))
 
         await send(1)
-        world.place(0, 1)
+        world.set_weights(0, 1)
         await send(2)
         await send(3)
         await world.on(
@@ -203,12 +203,12 @@ def test_an_upload_that_began_before_the_change_completes_after_it() -> None:
         await move(world)
         assert await world.get("big", at=4) == b"".join(parts)
 
-    simulate(scenario, **SHAPE)
+    simulate(scenario, **TWO_POOLS)
 
 
 @pytest.mark.parametrize("moved_first", [False, True])
 def test_an_upload_whose_small_part_is_moved_can_be_completed(moved_first: bool) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         data = content(SMALL)
         upload = await world.on(
@@ -216,43 +216,43 @@ def test_an_upload_whose_small_part_is_moved_can_be_completed(moved_first: bool)
         )
         names = ("bucket", "k", upload.upload_id)
         part = await world.on(2, lambda o, d: o.upload_part(*names, 1, BytesBody(data), deadline=d))
-        world.place(0, 1)
+        world.set_weights(0, 1)
         if moved_first:
             await move(world)
         parts = (CompletedPart(number=1, etag=part.etag),)
         await world.on(3, lambda o, d: o.complete_upload(*names, parts, checksums={}, deadline=d))
         assert await world.get("k", at=4) == data
 
-    simulate(scenario, **SHAPE)
+    simulate(scenario, **TWO_POOLS)
 
 
 def test_power_off_during_rebalance_loses_nothing() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         data = await fill(world)
-        world.place(1, 3)
+        world.set_weights(1, 3)
         rebalancer = world.node(1)
-        turn = world.spawn(rebalancer.life, rebalancer.engine.rebalancer.run_once())
+        turn = world.spawn(rebalancer.process, rebalancer.engine.rebalancer.run_once())
         await asyncio.sleep(0.05)
         world.power_off(1)
         await asyncio.gather(turn, return_exceptions=True)
-        await world.notice()
+        await world.detect_failures()
         await world.power_on(1)
         await check(world, data)
         await move(world)
         await check(world, data)
         assert not live_keys(world, 0) & live_keys(world, 1)
 
-    simulate(scenario, **SHAPE)
+    simulate(scenario, **TWO_POOLS)
 
 
 def test_previous_copy_does_not_undo_a_delete() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await fill(world)
-        world.place(0, 1)
+        world.set_weights(0, 1)
         await world.delete("k1")
         for _ in range(8):  # the collector must keep this tombstone
             for node in world.up():
-                await world.spawn(node.life, node.engine.collector.run_once())
+                await world.spawn(node.process, node.engine.collector.run_once())
             await asyncio.sleep(40.0)
         assert "k1" not in await world.keys()
         with pytest.raises(Exception, match="does not exist"):
@@ -260,15 +260,15 @@ def test_previous_copy_does_not_undo_a_delete() -> None:
         await move(world)
         assert "k1" not in await world.keys()
 
-    simulate(scenario, **SHAPE)
+    simulate(scenario, **TWO_POOLS)
 
 
 def test_rebalance_does_not_finish_while_a_node_is_offline() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         data = await fill(world)
-        world.place(1, 1)
+        world.set_weights(1, 1)
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         with pytest.raises(TimeoutError):
             await move(world, 400.0)
         assert world.former_weights is not None
@@ -278,13 +278,13 @@ def test_rebalance_does_not_finish_while_a_node_is_offline() -> None:
         await move(world)
         await check(world, data)
 
-    simulate(scenario, **SHAPE)
+    simulate(scenario, **TWO_POOLS)
 
 
 class Clients:
     """Concurrent clients that record the history of their requests to a few keys."""
 
-    def __init__(self, world: ClusterWorld, seed: int) -> None:
+    def __init__(self, world: InProcessCluster, seed: int) -> None:
         self.world = world
         self.rng = random.Random(seed)
         self.history: list[Operation] = []
@@ -308,7 +308,7 @@ class Clients:
                 operation.outcome = Outcome.DONE
             except PreconditionFailed:
                 operation.outcome = Outcome.REFUSED
-            except (Unavailable, Dark):
+            except (Unavailable, NodePoweredOff):
                 if kind is Did.READ:
                     self.history.remove(operation)
                 await asyncio.sleep(self.rng.uniform(0.1, 1.0))
@@ -343,19 +343,19 @@ class Clients:
 def test_history_is_linearizable_during_rebalance(seed: int) -> None:
     """The nodes learn of the placement at different times, and one loses power meanwhile."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         clients = Clients(world, seed)
         running = [asyncio.ensure_future(clients.run(f"c{n}")) for n in range(5)]
         await asyncio.sleep(3.0)
-        world.place(0, 1, only=(1 + seed % 4,))
+        world.set_weights(0, 1, only=(1 + seed % 4,))
         await asyncio.sleep(clients.rng.uniform(0.0, 2.0))
-        world.tell()
+        world.publish_topology()
         victim = clients.rng.randrange(1, 5)
         for turn in range(12):
             for node in world.up():
-                world.spawn(node.life, node.engine.rebalancer.run_once())
-                world.in_life(node.life, node.engine.gauge)
+                world.spawn(node.process, node.engine.rebalancer.run_once())
+                world.run_in(node.process, node.engine.gauge)
             await asyncio.sleep(clients.rng.uniform(1.0, 12.0))
             if turn == 4:
                 world.power_off(victim)
@@ -376,13 +376,13 @@ def test_history_is_linearizable_during_rebalance(seed: int) -> None:
             assert verdict.fine, "\n".join(verdict.story)
         assert len(clients.history) > 100
 
-    simulate(scenario, seed=seed, **SHAPE)
+    simulate(scenario, seed=seed, **TWO_POOLS)
 
 
 def test_published_revisions_are_valid_before_placement_is_stored() -> None:
     """A pool has joined, but the drives have not stored it and the placement has never changed."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         rebalancer = world.node(1).engine.rebalancer
         world.node(1).bootstrap.is_stored = False
         assert min(rebalancer.publish().values()) == 0
@@ -393,7 +393,7 @@ def test_published_revisions_are_valid_before_placement_is_stored() -> None:
 def test_stuck_key_blocks_no_other_relocation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await fill(world)
         monkeypatch.setattr(rebalance, "MAX_PENDING_MOVE_DELETES", 3)
         monkeypatch.setattr(rebalance, "REDUNDANCY_SCAN_PAGE", 2)
@@ -405,24 +405,24 @@ def test_stuck_key_blocks_no_other_relocation(
             return await is_home(self, key)
 
         monkeypatch.setattr(rebalance.Rebalancer, "is_relocated", asked)
-        world.place(0, 1)
+        world.set_weights(0, 1)
         with pytest.raises(TimeoutError):
             await move(world, 40 * MOVE_GRACE_S)
         assert live_keys(world, 0) == {"k3"}
 
-    simulate(scenario, **SHAPE)
+    simulate(scenario, **TWO_POOLS)
 
 
 @pytest.mark.parametrize(
     ("size", "overwritten"), [(SMALL, False), (LARGE, False), (LARGE, True)], ids=str
 )
 def test_previous_copy_is_kept_while_the_new_one_is_corrupt(size: int, overwritten: bool) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         if overwritten:
             await versioned(world)
         await world.put("k", content(size))
-        world.place(0, 1)
+        world.set_weights(0, 1)
         with pytest.raises(TimeoutError):
             await move(world, MOVE_GRACE_S * 0.9)
         assert live_keys(world, 0) == live_keys(world, 1) == {"k"}
@@ -431,7 +431,7 @@ def test_previous_copy_is_kept_while_the_new_one_is_corrupt(size: int, overwritt
             for data in disk.files.values():
                 data[-5] ^= 1
             if size == SMALL:
-                rot_inline(world, disk, "k")
+                corrupt_inline(world, disk, "k")
         if overwritten:
             await world.put("k", b"newer")
         with pytest.raises(TimeoutError):
@@ -440,4 +440,4 @@ def test_previous_copy_is_kept_while_the_new_one_is_corrupt(size: int, overwritt
         problems = [node.engine.rebalancer.status.problem for node in world.up()]
         assert any("bucket/k: 0 of its new shards are verified" in text for text in problems)
 
-    simulate(scenario, **SHAPE)
+    simulate(scenario, **TWO_POOLS)

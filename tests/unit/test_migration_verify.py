@@ -11,8 +11,8 @@ from node.migration import job as jobs
 from node.migration.job import Counters, CrossCheckResult, Job, Task, Totals, unverified_reason
 from node.model.objects import Conditions
 from node.runtime.http import HttpResponse
-from tests.fakes.cluster_world import simulate_with
-from tests.fakes.moving_world import HERE, SOURCE, Moving, copied
+from tests.fakes.in_process_cluster import simulate_with
+from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster, copied
 
 
 @pytest.mark.parametrize("conditional", [False, True])
@@ -29,17 +29,17 @@ def test_a_delete_with_an_unknown_outcome_leaves_no_difference(conditional):
         conditions = Conditions(if_match=(hashlib.md5(b"1").hexdigest(),) if conditional else ())
         for moment, key in zip(range(1, 180, 2), keys, strict=True):
             store, deadline = world.node(1).engine.migration.store, world.clock.monotonic() + 10
-            await world.cut_short(
+            await world.crash_during(
                 1, moment, store.delete(HERE, key, conditions=conditions, deadline=deadline)
             )
-            if world.node(1).life.alive:
+            if world.node(1).process.alive:
                 break
             await world.power_on(1)
         assert 1 < moment < 179, "the moments cover the whole delete"
         job = await world.task(Task.VERIFY)
         assert job.reports[Task.VERIFY].named == ()
 
-    simulate_with(Moving, scenario)
+    simulate_with(MigratingCluster, scenario)
 
 
 def test_a_version_that_failed_once_is_copied_before_it_is_compared():
@@ -57,7 +57,7 @@ def test_a_version_that_failed_once_is_copied_before_it_is_compared():
         world.fault = lambda method, url: None
         assert unverified_reason(await world.task(Task.VERIFY)) == ""
 
-    simulate_with(Moving, scenario)
+    simulate_with(MigratingCluster, scenario)
 
 
 NO_FINDINGS = CrossCheckResult(Totals())

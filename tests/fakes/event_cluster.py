@@ -14,10 +14,10 @@ from node.model.notifications import RequestOrigin, removal_event
 from node.model.objects import NewObject
 from node.protocol.record import Record
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import ClusterWorld, Dark
+from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff
 
 
-class AnnouncingWorld(ClusterWorld):
+class EventCluster(InProcessCluster):
     """A cluster whose writes queue events, as the S3 API's do. Subclasses name the delivery job in `run_once`."""
 
     def run_once(self, engine: Engine) -> Awaitable[None]:
@@ -46,10 +46,10 @@ class AnnouncingWorld(ClusterWorld):
 
         await self.on(at, work)
 
-    async def turns(self, count: int = 3) -> None:
+    async def run_delivery(self, count: int = 3) -> None:
         for _ in range(count):
             for node in self.up():
-                await self.spawn(node.life, self.run_once(node.engine))
+                await self.spawn(node.process, self.run_once(node.engine))
             await asyncio.sleep(limits.EVENTS_INTERVAL_S)
 
     async def lose_power_at(self, moment: int, work: Callable[[], Awaitable[None]]) -> None:
@@ -68,14 +68,14 @@ class AnnouncingWorld(ClusterWorld):
         async def deliver() -> None:
             for _ in range(4):
                 node = self.node(1)
-                await asyncio.wait({self.spawn(node.life, self.run_once(node.engine))})
+                await asyncio.wait({self.spawn(node.process, self.run_once(node.engine))})
                 await asyncio.sleep(0.05)
 
         self.on_send = sent
-        with suppress(HoldfastError, Dark):
+        with suppress(HoldfastError, NodePoweredOff):
             await asyncio.gather(work(), deliver(), return_exceptions=True)
-        if self.node(1).life.alive:
+        if self.node(1).process.alive:
             self.power_off(1)
         self.on_send = lambda sender, target, what: None
-        await self.notice()
-        await self.turns(4)
+        await self.detect_failures()
+        await self.run_delivery(4)

@@ -11,41 +11,41 @@ from node.limits import MIB
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from tests.fakes.cluster_world import ClusterWorld, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 from tests.fakes.memory_drive import Disk
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
 
 
-async def replace(world: ClusterWorld, count: int) -> None:
+async def replace(world: InProcessCluster, count: int) -> None:
     """Replaces the last `count` drives with empty ones."""
     lost = [divmod(number, 4) for number in range(16 - count, 16)]
     nodes = sorted({node for node, _ in lost})
     for node in nodes:
         world.power_off(node + 1)
-    await world.notice()
+    await world.detect_failures()
     for node, drive in lost:
         world.disks[world.names[node]][drive] = Disk(bytes((node, drive)) * 8, replaced=True)
     for node in nodes:
         await world.replace(node + 1, 3)  # every such node's last drive is replaced
 
 
-async def fill(world: ClusterWorld, turns: int = 2) -> None:
+async def fill(world: InProcessCluster, turns: int = 2) -> None:
     for _ in range(turns):
         for node in world.up():
-            await world.spawn(node.life, node.engine.rebuilder.run_once())
+            await world.spawn(node.process, node.engine.rebuilder.run_once())
         await asyncio.sleep(3.5)  # until the next drive check
         for node in world.up():
-            world.in_life(node.life, node.engine.gauge)
+            world.run_in(node.process, node.engine.gauge)
 
 
-def filling(world: ClusterWorld) -> int:
+def filling(world: InProcessCluster) -> int:
     return sum(drive.catalog.rebuilding for node in world.up() for drive in node.drives)
 
 
 @pytest.mark.parametrize("count", [2, 7])
 def test_drives_are_rebuilt_while_a_write_quorum_remains(count: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("small", content(SMALL))
         await world.put("large", content(LARGE))
@@ -64,7 +64,7 @@ def test_drives_are_rebuilt_while_a_write_quorum_remains(count: int) -> None:
 
 
 def test_set_below_write_quorum_is_read_only_until_rebuilt() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("small", content(SMALL))
         await world.put("large", content(LARGE))
@@ -79,20 +79,20 @@ def test_set_below_write_quorum_is_read_only_until_rebuilt() -> None:
         await world.put("new", content(SMALL, 2))
         world.power_off(1)
         world.power_off(2)
-        await world.notice()
+        await world.detect_failures()
         assert await world.get("small", at=3) == content(SMALL)
         assert await world.get("large", at=4) == content(LARGE)
 
     simulate(scenario)
 
 
-async def half_written(world: ClusterWorld, name: str, holders: int) -> None:
+async def half_written(world: InProcessCluster, name: str, holders: int) -> None:
     """Leaves a newer version in doubt on the first `holders` drives, and fences it on the others."""
     node = world.node(1)
     view, key = node.engine.cluster.views[0], f"bucket\0{name}".encode()
     deadline = world.clock.monotonic() + 9
     found = await world.spawn(
-        node.life, node.engine.data_path.repairer.look(view, key, deadline=deadline)
+        node.process, node.engine.data_path.repairer.look(view, key, deadline=deadline)
     )
     assert found.record is not None
     base = found.record.epoch
@@ -106,7 +106,7 @@ async def half_written(world: ClusterWorld, name: str, holders: int) -> None:
     }
     fence = drive_ops.Fence(key, ep.make(ep.number(base) + 2, bytes(16)))
     asked |= dict.fromkeys(range(holders, view.n), fence)
-    await world.spawn(node.life, node.engine.data_path.repairer.ask(view, asked, deadline))
+    await world.spawn(node.process, node.engine.data_path.repairer.ask(view, asked, deadline))
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ def test_write_that_lost_drives_may_have_committed_needs_overwrite(
 ) -> None:
     """A write quorum is 9 of 16, so the lost drives may have completed it."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(SMALL, 1))
         await world.put("other", content(SMALL, 2))

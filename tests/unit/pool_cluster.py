@@ -26,7 +26,7 @@ GROWN = f"{FIRST} + node{{5...8}}:9002/data/disk{{1...2}}"
 class PoolNode:
     """One run of a node. It also serves as its own membership view."""
 
-    def __init__(self, world: PoolWorld, name: str, volumes: str) -> None:
+    def __init__(self, world: PoolCluster, name: str, volumes: str) -> None:
         self.world, self.name = world, name
         self.level = NEWEST
         drives = World(volumes)
@@ -116,7 +116,7 @@ class PoolNode:
             yield lambda: None
 
 
-class PoolWorld:
+class PoolCluster:
     def __init__(self) -> None:
         self.drives = World(GROWN)
         self.nodes: dict[str, PoolNode] = {}
@@ -139,35 +139,35 @@ class PoolWorld:
     def node(self, number: int) -> PoolNode:
         return self.nodes[f"node{number}:9002"]
 
-    def living(self) -> list[PoolNode]:
+    def online(self) -> list[PoolNode]:
         return [node for name, node in self.nodes.items() if name not in self.drives.dark]
 
     async def step(self) -> None:
         """Lets all nodes exchange handshakes, store their formats and advance any pool change."""
-        for node in self.living():
-            for other in self.living():
+        for node in self.online():
+            for other in self.online():
                 if other is not node:
                     await node.shake_hands(other.name, 1e9)
             await node.forming.store()
         for _ in range(200):  # lets the waiting nodes poll
             await asyncio.sleep(0)
-        for node in self.living():
+        for node in self.online():
             if node.forming.cluster is not None:
                 await node.pools.run_once()
 
     async def until(self, change: str) -> None:
         """Steps until every node reports `change`, as named in `models.Pools`."""
         for _ in range(12):
-            known = [node.forming.cluster for node in self.living()]
+            known = [node.forming.cluster for node in self.online()]
             if all(c is not None and change_of(c) == change for c in known):
                 return
             await self.step()
-        raise AssertionError([(node.name, node.forming.waiting_for) for node in self.living()])
+        raise AssertionError([(node.name, node.forming.waiting_for) for node in self.online()])
 
     async def formed(self) -> None:
         """Bootstraps the first pool and restarts its nodes with the second pool listed."""
         self.start(1, 2, 3, 4, volumes=FIRST)
-        await asyncio.gather(*(node.running for node in self.living()))
+        await asyncio.gather(*(node.running for node in self.online()))
         self.start(1, 2, 3, 4, 5, 6, 7, 8)
         await asyncio.gather(*(self.node(number).running for number in (1, 2, 3, 4)))
 

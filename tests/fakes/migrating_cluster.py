@@ -12,13 +12,13 @@ from node import limits
 from node.migration import job as jobs
 from node.migration.job import Job, Task
 from node.model.versions import VERSIONING
-from tests.unit.test_objects_replication import Mirrored
+from tests.unit.test_objects_replication import ReplicatingCluster
 
 SOURCE, HERE = "there", "here"
 T = TypeVar("T")
 
 
-class Moving(Mirrored):
+class MigratingCluster(ReplicatingCluster):
     """Migrates the bucket SOURCE to HERE."""
 
     async def source(self, **settings: str) -> None:
@@ -39,7 +39,7 @@ class Moving(Mirrored):
     async def job(self, number: int = 2) -> Job:
         job_store = self.node(number).engine.migration.job_store
         found = await self.spawn(
-            self.node(number).life, job_store.read(HERE, deadline=self.clock.monotonic() + 10)
+            self.node(number).process, job_store.read(HERE, deadline=self.clock.monotonic() + 10)
         )
         assert found is not None
         return found
@@ -50,7 +50,8 @@ class Moving(Mirrored):
         while not until(job := await self.job(self.last_up())):
             assert self.clock.monotonic() < end, job
             turns = [
-                self.spawn(node.life, node.engine.migration.worker.run_once()) for node in self.up()
+                self.spawn(node.process, node.engine.migration.worker.run_once())
+                for node in self.up()
             ]
             await asyncio.wait(turns)
             for turn in turns:
@@ -84,7 +85,9 @@ class Moving(Mirrored):
         while await job_store.buckets(deadline=end):
             assert self.clock.monotonic() < end
             for node in self.up():
-                await asyncio.wait({self.spawn(node.life, node.engine.migration.worker.run_once())})
+                await asyncio.wait(
+                    {self.spawn(node.process, node.engine.migration.worker.run_once())}
+                )
             await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
 
     def last_up(self) -> int:

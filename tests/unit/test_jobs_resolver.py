@@ -13,14 +13,14 @@ from node.errors import BucketNotEmpty, OutcomeUnknown
 from node.limits import MIB, RESOLVE_AFTER_S
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from tests.fakes.cluster_world import ClusterWorld, Dark, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, content, simulate
 from tests.unit.test_objects_tombstones import raise_floor_above_missed_write
 
 
 class Counts:
     """The resolver metrics of all nodes."""
 
-    def __init__(self, world: ClusterWorld) -> None:
+    def __init__(self, world: InProcessCluster) -> None:
         self.settled: Counter[str] = Counter()
         self.ages: list[float] = []
         self.depths: list[int] = []
@@ -36,19 +36,19 @@ class Counts:
         self.ages.append(oldest_s)
 
 
-async def rounds(world: ClusterWorld) -> None:
+async def rounds(world: InProcessCluster) -> None:
     """Runs only the resolver, on every node."""
     for node in world.up():
-        await world.spawn(node.life, node.engine.resolver.round())
+        await world.spawn(node.process, node.engine.resolver.round())
 
 
-def undecided(world: ClusterWorld) -> int:
+def undecided(world: InProcessCluster) -> int:
     return sum(len(drive.catalog.in_doubt) for node in world.up() for drive in node.drives)
 
 
 @pytest.mark.parametrize("reached", [3, 16])
 def test_old_in_doubt_write_is_resolved_and_counted(reached: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", b"old")
         await asyncio.sleep(3)
@@ -82,7 +82,7 @@ def test_old_in_doubt_write_is_resolved_and_counted(reached: int) -> None:
 
 
 def test_recent_write_is_left_to_its_coordinator() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await asyncio.sleep(3)
         counts = Counts(world)
@@ -99,7 +99,7 @@ def test_recent_write_is_left_to_its_coordinator() -> None:
 
 @pytest.mark.parametrize("step", range(4, 80, 5))
 def test_restarted_coordinator_resolves_its_writes(step: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", b"old")
         await asyncio.sleep(5)
@@ -113,16 +113,16 @@ def test_restarted_coordinator_resolves_its_writes(step: int) -> None:
                     world.power_off(2)
 
         world.on_send = count
-        with contextlib.suppress(Dark):
+        with contextlib.suppress(NodePoweredOff):
             await world.put("k", content(2_000), at=2)
         world.on_send = lambda sender, target, what: None
-        if world.node(2).life.alive:
+        if world.node(2).process.alive:
             return
-        await world.notice()
+        await world.detect_failures()
         await world.power_on(2)
         await asyncio.sleep(60)
         node = world.node(2)
-        await world.spawn(node.life, node.engine.resolver.round())
+        await world.spawn(node.process, node.engine.resolver.round())
         await asyncio.sleep(2)
         # Writes that are in doubt only on other nodes are left to those nodes.
         assert not any(drive.catalog.in_doubt for drive in node.drives)
@@ -135,7 +135,7 @@ def test_restarted_coordinator_resolves_its_writes(step: int) -> None:
 
 
 def test_unresolvable_write_stays_counted_and_ages() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", b"old")
         await asyncio.sleep(3)
@@ -148,7 +148,7 @@ def test_unresolvable_write_stays_counted_and_ages() -> None:
         world.lose = lambda sender, target, what: False
         # Nine drives hold the write. One of their nodes goes offline, and the other drives refuse commits.
         world.power_off(1)
-        await world.notice()
+        await world.detect_failures()
         counts = Counts(world)
         for _ in range(3):
             await asyncio.sleep(60)
@@ -169,7 +169,7 @@ def test_unresolvable_write_stays_counted_and_ages() -> None:
 def test_future_dated_write_is_resolved_immediately() -> None:
     """The wall clock was set back."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await asyncio.sleep(3)
         world.lose = lambda sender, target, what: what in ("COMMIT answer", "FINISH")
@@ -193,7 +193,7 @@ def test_key_below_floor_is_repaired_despite_bucket_fence(
 ) -> None:
     """DeleteBucket fences the generation, finds a key, and reopens the bucket with a new generation."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await raise_floor_above_missed_write(world, content(size))
         # DeleteBucket's first check finds no key, and its second does.

@@ -11,7 +11,7 @@ import pytest
 from node.drives.gate import DriveState
 from node.limits import DRIVE_BULK_GROUPS
 from node.protocol import drive_ops
-from tests.fakes.cluster_world import ClusterWorld, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, simulate
 from tests.fakes.memory_drive import MemoryDrive
 
 WRITE_S = 0.25  # per shard write; a drive writes one at a time
@@ -50,7 +50,7 @@ def make_drives_slow(monkeypatch: pytest.MonkeyPatch) -> Counter[MemoryDrive]:
 def test_uploads_queue_on_slow_drives_without_failing(monkeypatch: pytest.MonkeyPatch) -> None:
     most = make_drives_slow(monkeypatch)
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         data = {f"k{n}": random.Random(n).randbytes(SIZE) for n in range(UPLOADS)}
         work = [asyncio.ensure_future(world.put(key, data[key])) for key in data]

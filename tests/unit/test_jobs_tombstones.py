@@ -13,11 +13,11 @@ from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog import rows
-from tests.fakes.cluster_world import ClusterWorld, FakeNode, content, simulate
+from tests.fakes.in_process_cluster import FakeNode, InProcessCluster, content, simulate
 from tests.fakes.memory_drive import Disk
 
 
-async def turn(world: ClusterWorld, *numbers: int) -> None:
+async def turn(world: InProcessCluster, *numbers: int) -> None:
     """Runs the collector concurrently on these nodes (default: all online). A lost quorum is ignored."""
     nodes = [world.node(number) for number in numbers] or world.up()
 
@@ -25,20 +25,20 @@ async def turn(world: ClusterWorld, *numbers: int) -> None:
         with contextlib.suppress(QuorumLost):
             await node.engine.collector.run_once()
 
-    tasks = [world.spawn(node.life, one(node)) for node in nodes]
+    tasks = [world.spawn(node.process, one(node)) for node in nodes]
     for outcome in await asyncio.gather(*tasks, return_exceptions=True):
         if isinstance(outcome, Exception):
             raise outcome
 
 
-async def collect(world: ClusterWorld, *numbers: int) -> None:
+async def collect(world: InProcessCluster, *numbers: int) -> None:
     """Collects the old tombstones: one run finds them on every drive, and the next removes them."""
     await turn(world, *numbers)
     await asyncio.sleep(COLLECT_GRACE_S + 1)
     await turn(world, *numbers)
 
 
-async def collect_all(world: ClusterWorld) -> None:
+async def collect_all(world: InProcessCluster) -> None:
     """Collects all tombstones, including strays that only some drives still have."""
     await asyncio.sleep(COLLECT_STRAY_S)
     for _ in range(8):  # each scan reads another drive
@@ -57,12 +57,12 @@ def buried(disk: Disk) -> int:
     )
 
 
-def tombstones(world: ClusterWorld) -> list[int]:
+def tombstones(world: InProcessCluster) -> list[int]:
     """Returns the tombstone count of each drive."""
     return [buried(disk) for disk in world.all_disks()]
 
 
-def hints(world: ClusterWorld) -> int:
+def hints(world: InProcessCluster) -> int:
     return sum(
         1
         for disk in world.all_disks()
@@ -70,21 +70,21 @@ def hints(world: ClusterWorld) -> int:
     )
 
 
-async def repaired(world: ClusterWorld) -> None:
+async def repaired(world: InProcessCluster) -> None:
     """Repairs until every node has seen empty queues."""
     await world.repair()
     for node in world.up():
-        await world.spawn(node.life, node.engine.repairs.round())
+        await world.spawn(node.process, node.engine.repairs.round())
 
 
-async def deleted(world: ClusterWorld, *keys: str) -> None:
+async def deleted(world: InProcessCluster, *keys: str) -> None:
     for key in keys:
         await world.put(key, content(3_000))
         await world.delete(key)
     await asyncio.sleep(COLLECT_AFTER_S + 5)
 
 
-async def absent(world: ClusterWorld, *keys: str) -> None:
+async def absent(world: InProcessCluster, *keys: str) -> None:
     for node in world.up():
         number = world.names.index(node.name) + 1
         for key in keys:
@@ -97,7 +97,7 @@ KEYS = tuple(f"k{number}" for number in range(12))
 
 
 def test_old_tombstone_on_every_drive_is_collected() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for key in KEYS:
             await world.put(key, content(3_000))
@@ -122,7 +122,7 @@ def test_old_tombstone_on_every_drive_is_collected() -> None:
 
 
 def test_idle_collector_sends_no_rpc() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", b"1")
         await asyncio.sleep(COLLECT_AFTER_S)
@@ -135,7 +135,7 @@ def test_idle_collector_sends_no_rpc() -> None:
 
 
 def test_rewritten_key_is_kept() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await deleted(world, "k")
         await turn(world)
@@ -155,7 +155,7 @@ def test_rewritten_key_is_kept() -> None:
 
 
 def test_tombstone_is_kept_until_stale_drive_is_repaired() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(MIB))
         await repaired(world)
@@ -183,13 +183,13 @@ def test_tombstone_is_kept_until_stale_drive_is_repaired() -> None:
 
 
 def test_nothing_is_collected_while_a_node_is_offline() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for key in KEYS:
             await world.put(key, content(3_000))
         await repaired(world)
         world.power_off(4)
-        await world.notice()
+        await world.detect_failures()
         for key in KEYS:
             await world.delete(key)
         await asyncio.sleep(COLLECT_AFTER_S + 5)
@@ -206,7 +206,7 @@ def test_nothing_is_collected_while_a_node_is_offline() -> None:
 
 
 def test_tombstone_below_floor_of_stale_drive_is_rewritten() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(3_000))
         await repaired(world)
@@ -234,7 +234,7 @@ def test_tombstone_below_floor_of_stale_drive_is_rewritten() -> None:
 
 
 def test_pending_repairs_postpone_collection() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await deleted(world, "gone")
         world.disk(5).refuse = lambda op: (
@@ -243,7 +243,7 @@ def test_pending_repairs_postpone_collection() -> None:
         await world.put("k", b"1")
         await asyncio.sleep(3)
         for node in world.up():
-            await world.spawn(node.life, node.engine.repairs.round())
+            await world.spawn(node.process, node.engine.repairs.round())
         await collect(world)
         assert sum(tombstones(world)) == 16
         world.disk(5).refuse = lambda op: None
@@ -255,7 +255,7 @@ def test_pending_repairs_postpone_collection() -> None:
 
 
 def test_concurrent_collectors_are_safe(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await deleted(world, *KEYS)
         # Make every node responsible for every tombstone.
@@ -270,7 +270,7 @@ def test_concurrent_collectors_are_safe(monkeypatch: pytest.MonkeyPatch) -> None
 
 @pytest.mark.parametrize("step", range(1, 60, 4))
 def test_power_off_at_any_step_of_the_collector(step: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("stays", content(3_000))
         await deleted(world, *KEYS[:6])
@@ -288,14 +288,14 @@ def test_power_off_at_any_step_of_the_collector(step: int) -> None:
         world.on_send = count
         await turn(world)
         world.on_send = lambda sender, target, what: None
-        await world.notice()
+        await world.detect_failures()
         for node in world.up():
             number = world.names.index(node.name) + 1
             assert await world.keys(at=number) == ["stays"]
             for key in KEYS[:6]:
                 with pytest.raises(NoSuchKey):
                     await world.get(key, at=number)
-        if not world.node(victim).life.alive:
+        if not world.node(victim).process.alive:
             await world.power_on(victim)
         await repaired(world)
         await collect_all(world)
@@ -310,7 +310,7 @@ def test_power_off_at_any_step_of_the_collector(step: int) -> None:
 def test_reported_tombstone_state_survives_cluster_power_off() -> None:
     """Commit flags are synced lazily, so a drive must sync before it responds to the collector."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(3_000))
         await repaired(world)
@@ -324,7 +324,7 @@ def test_reported_tombstone_state_survives_cluster_power_off() -> None:
         }
         ask = drive_ops.Standing(((key, epoch),))
         answers = await world.spawn(
-            node.life,
+            node.process,
             node.engine.data_path.repairer.ask(
                 view, dict.fromkeys(range(16), ask), world.clock.monotonic() + 5
             ),
@@ -343,11 +343,11 @@ def test_reported_tombstone_state_survives_cluster_power_off() -> None:
     simulate(scenario)
 
 
-async def _standing(world: ClusterWorld, slot: int, ask: drive_ops.Standing) -> int:
+async def _standing(world: InProcessCluster, slot: int, ask: drive_ops.Standing) -> int:
     node = world.node(2)
     view = node.engine.cluster.views[0]
     answers = await world.spawn(
-        node.life,
+        node.process,
         node.engine.data_path.repairer.ask(view, {slot: ask}, world.clock.monotonic() + 5),
     )
     reply = answers[slot]
@@ -356,7 +356,7 @@ async def _standing(world: ClusterWorld, slot: int, ask: drive_ops.Standing) -> 
 
 
 def test_new_keys_can_be_written_while_floors_rise() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await deleted(world, *KEYS)
         await turn(world)
@@ -372,7 +372,7 @@ def test_new_keys_can_be_written_while_floors_rise() -> None:
 def test_blocked_erasure_set_does_not_block_another() -> None:
     """This happens while a replacement drive waits for an unresolvable key."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await deleted(world, *KEYS)
         first, second = (

@@ -13,28 +13,28 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
-from tests.fakes.cluster_world import ClusterWorld, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 from tests.fakes.memory_drive import Disk
-from tests.unit.test_objects_faults import rot_file, rot_inline
+from tests.unit.test_objects_faults import corrupt_file, corrupt_inline
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
 NODE, DRIVE = 4, 1
 
 
-async def replace(world: ClusterWorld) -> Disk:
+async def replace(world: InProcessCluster) -> Disk:
     world.power_off(NODE)
-    await world.notice()
+    await world.detect_failures()
     return await world.replace(NODE, DRIVE)
 
 
-async def fill(world: ClusterWorld, turns: int = 1) -> None:
+async def fill(world: InProcessCluster, turns: int = 1) -> None:
     node = world.node(NODE)
     for _ in range(turns):
-        await world.spawn(node.life, node.engine.rebuilder.run_once())
+        await world.spawn(node.process, node.engine.rebuilder.run_once())
         await asyncio.sleep(3.0)
 
 
-def filling(world: ClusterWorld) -> bool:
+def filling(world: InProcessCluster) -> bool:
     return world.node(NODE).drives[DRIVE].catalog.rebuilding
 
 
@@ -46,7 +46,7 @@ def registers(disk: Disk) -> dict[bytes, bytes]:
 
 
 def test_replaced_drive_is_rebuilt_during_writes() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for number in range(6):
             await world.put(f"k{number}", content(LARGE if number % 3 == 0 else SMALL, number))
@@ -71,7 +71,7 @@ def test_replaced_drive_is_rebuilt_during_writes() -> None:
         # With two other nodes offline, reads need the rebuilt shards.
         world.power_off(1)
         world.power_off(2)
-        await world.notice()
+        await world.detect_failures()
         assert await world.get("k0", at=NODE) == content(LARGE, 0)
         assert await world.get("k1", at=NODE) == content(SMALL, 99)
 
@@ -81,14 +81,14 @@ def test_replaced_drive_is_rebuilt_during_writes() -> None:
 def test_commit_from_before_the_replacement_is_refused() -> None:
     """This is the model's shortest counterexample: the lost vote and a late commit would form a false quorum."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(SMALL, 1))
         await world.repair()
         key = b"bucket\0k"
         view = world.node(1).engine.cluster.views[0]
         held = await world.spawn(
-            world.node(1).life,
+            world.node(1).process,
             world.node(1).engine.data_path.repairer.look(
                 view, key, deadline=world.clock.monotonic() + 9
             ),
@@ -104,7 +104,7 @@ def test_commit_from_before_the_replacement_is_refused() -> None:
             node = world.node(number)
             for slot in view.by_node[node.name].slots:
                 reply = await world.spawn(
-                    node.life,
+                    node.process,
                     refused(node.gate, view.drive_of[slot], key, records.encode(late)),
                 )
                 assert reply == DriveFault.OLD_VIEW
@@ -126,20 +126,20 @@ async def refused(gate: DriveGate, drive_id: bytes, key: bytes, record: bytes) -
 
 
 def test_fences_without_objects_are_rebuilt() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         node = world.node(1)
         view = node.engine.cluster.views[0]
         highest = ep.make(7, bytes(16))
         fence = drive_ops.Fence(b"bucket\0never", highest)
         await world.spawn(
-            node.life,
+            node.process,
             node.engine.data_path.repairer.ask(
                 view, dict.fromkeys(range(view.n), fence), world.clock.monotonic() + 9
             ),
         )
         await world.spawn(
-            node.life,
+            node.process,
             node.engine.data_path.repairer.ask(
                 view,
                 dict.fromkeys(range(view.n), drive_ops.BucketFence("dropped", 3)),
@@ -156,28 +156,28 @@ def test_fences_without_objects_are_rebuilt() -> None:
 
 
 def test_rebuild_waits_for_write_quorum_and_for_the_new_view() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(SMALL))
         await world.repair()
         await replace(world)
         node = world.node(NODE)
-        heard = dict(world.node(2).membership.heard)
-        world.node(2).membership.heard["view"] = 0
+        heard = dict(world.node(2).membership.propagated)
+        world.node(2).membership.propagated["view"] = 0
         await fill(world)
         assert "has not heard" in next(iter(node.engine.rebuilder.walks.values())).problem
-        world.node(2).membership.heard.update(heard)
+        world.node(2).membership.propagated.update(heard)
         world.power_off(1)
         world.power_off(2)
-        await world.notice()
+        await world.detect_failures()
         await fill(world)
         assert "too few drives" in next(iter(node.engine.rebuilder.walks.values())).problem
         assert filling(world)
         await world.power_on(1)
         await world.power_on(2)
         for each in world.up():
-            world.in_life(each.life, lambda e=each: e.engine.adopt(world.topology(e.name), ()))
-            world.in_life(each.life, each.engine.gauge)
+            world.run_in(each.process, lambda e=each: e.engine.adopt(world.topology(e.name), ()))
+            world.run_in(each.process, each.engine.gauge)
         await asyncio.sleep(1.0)
         await fill(world, 2)
         assert not filling(world)
@@ -186,7 +186,7 @@ def test_rebuild_waits_for_write_quorum_and_for_the_new_view() -> None:
 
 
 def test_failing_key_blocks_no_other_and_is_retried() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for number in range(5):
             await world.put(f"k{number}", content(SMALL, number))
@@ -214,14 +214,14 @@ def test_failing_key_blocks_no_other_and_is_retried() -> None:
 def test_lost_object_does_not_block_rebuild(together: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.repair.rebuild.MAX_REBUILD_RETRY_KEYS", together)
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for key, size in (("small", SMALL), ("large", LARGE), ("kept", SMALL)):
             await world.put(key, content(size))
         await world.repair()
         for slot in range(9):
-            rot_inline(world, world.disk(slot), "small")
-            rot_file(world.disk(slot))
+            corrupt_inline(world, world.disk(slot), "small")
+            corrupt_file(world.disk(slot))
         fresh = await replace(world)
         await fill(world, 2)
         assert not filling(world)

@@ -13,7 +13,7 @@ from node.errors import TargetFailed
 from node.limits import MIB
 from node.quorum.messages import ShardWriteHeader
 from node.shards.receiver import ShardReceiver
-from tests.fakes.cluster_world import ClusterWorld, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 from tests.fakes.memory_drive import MemoryDrive
 from tests.unit.test_objects_faults import no_buffer_is_held
 
@@ -33,7 +33,7 @@ def asked(monkeypatch):
     return counts
 
 
-def receiver_at(world: ClusterWorld) -> tuple[ShardReceiver, bytes]:
+def receiver_at(world: InProcessCluster) -> tuple[ShardReceiver, bytes]:
     """Returns a receiver for node 1's drives, and a stream of the length that it expects."""
     node = world.node(1)
     rows = tuple((drive.disk.drive_id, bytes(256)) for drive in node.drives)
@@ -42,7 +42,7 @@ def receiver_at(world: ClusterWorld) -> tuple[ShardReceiver, bytes]:
     return ShardReceiver(header, node.gate, node.arena, node.engine.cluster.clock), stream
 
 
-def files_at(world: ClusterWorld) -> list[bytes]:
+def files_at(world: InProcessCluster) -> list[bytes]:
     return [drive.disk.files[bytes(16)] for drive in world.node(1).drives]
 
 
@@ -57,7 +57,7 @@ def files_of(stream: bytes) -> list[bytes]:
 
 @pytest.mark.parametrize(("is_short", "verbs_a_drive"), [(False, 3), (True, 9)])
 def test_stripes_are_batched_unless_memory_is_short(asked, is_short, verbs_a_drive):
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         arenas = [node.arena for node in world.up() if is_short]
         taken = [arena.try_alloc(arena.size_bytes * 2 // 3) for arena in arenas]
@@ -74,7 +74,7 @@ def test_stripes_are_batched_unless_memory_is_short(asked, is_short, verbs_a_dri
 def test_local_stripe_needs_no_second_buffer():
     """Otherwise uploads that together hold all buffers would deadlock."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         (receiver, stream), arena = receiver_at(world), world.node(1).arena
         layout, own = StripeLayout(SIZE, 8, MIB), arena.try_alloc(len(stream))
         own.view[:] = stream
@@ -93,7 +93,7 @@ def test_local_stripe_needs_no_second_buffer():
 
 
 def test_truncated_shard_files_do_not_fail_the_read():
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(SIZE))
         for drive in world.node(1).drives:
@@ -107,7 +107,7 @@ def test_truncated_shard_files_do_not_fail_the_read():
 
 @pytest.mark.parametrize("cut", [1000, 131_088, MIB + 4096, SIZE])
 def test_frames_reach_their_drives_at_any_chunk_size(cut):
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         receiver, stream = receiver_at(world)
         await receiver.open()
         for at in range(0, len(stream), cut):
@@ -120,7 +120,7 @@ def test_frames_reach_their_drives_at_any_chunk_size(cut):
 
 @pytest.mark.parametrize(("more", "why"), [(1, "more than it announced"), (-MIB, "ended early")])
 def test_stream_of_wrong_length_leaves_nothing_behind(more, why):
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         receiver, stream = receiver_at(world)
         await receiver.open()
         with pytest.raises(TargetFailed, match=why):
@@ -134,7 +134,7 @@ def test_stream_of_wrong_length_leaves_nothing_behind(more, why):
 
 
 def test_cancelled_finish_drops_staged_files():
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         receiver, stream = receiver_at(world)
         await receiver.open()
         for drive in world.node(1).drives:

@@ -25,14 +25,14 @@ from node.model.listings import CompletedPart
 from node.model.objects import ByteRange, Conditions, NewObject
 from node.protocol.record import Record
 from node.shards.bodies import BytesBody
-from tests.fakes.cluster_world import ClusterWorld, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 
 SIZES = (0, 1, 2, 1023, 64 * 1024, MIB - 1, MIB, MIB + 1, 3 * MIB + 17, 9 * MIB)
 
 
 @pytest.mark.parametrize("parity", [None, 4])
 def test_objects_of_every_size_round_trip_on_every_node(parity: int | None) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for size in SIZES:
             data = content(size, size)
@@ -48,7 +48,7 @@ def test_objects_of_every_size_round_trip_on_every_node(parity: int | None) -> N
 
 
 def test_other_geometries() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for size in (0, 5, 700_000, 2 * MIB + 1):
             await world.put(f"k{size}", content(size))
@@ -61,7 +61,7 @@ def test_other_geometries() -> None:
 
 
 def test_ranges_of_staged_and_inline_objects() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for size in (10_000, 2 * MIB + 5):
             data = content(size)
@@ -93,7 +93,7 @@ def test_ranges_of_staged_and_inline_objects() -> None:
 
 
 def test_overwrite_and_delete_are_visible_everywhere_and_free_old_data() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for round_, size in enumerate((3 * MIB, 10, 2 * MIB, 0, 5_000, MIB + 1)):
             await world.put("k", content(size, round_), at=1 + round_ % 4)
@@ -114,7 +114,7 @@ def test_overwrite_and_delete_are_visible_everywhere_and_free_old_data() -> None
 
 
 def test_create_list_and_delete_buckets() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         for name in ("zoo", "abc", "abc-1"):
             await world.bucket(name, at=2)
         with pytest.raises(BucketAlreadyExists):
@@ -153,7 +153,7 @@ def test_create_list_and_delete_buckets() -> None:
 
 
 def test_missing_key_and_missing_bucket() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         with pytest.raises(NoSuchKey):
             await world.get("nothing")
@@ -168,7 +168,7 @@ def test_missing_key_and_missing_bucket() -> None:
 
 
 def test_conditional_writes_and_reads() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
 
         async def put(data: bytes, conditions: Conditions, at: int = 1) -> str:
@@ -219,7 +219,7 @@ def test_conditional_writes_and_reads() -> None:
 
 
 def test_a_refused_conditional_write_leaves_nothing_behind() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", b"there")
         with pytest.raises(PreconditionFailed):
@@ -241,7 +241,7 @@ def test_a_refused_conditional_write_leaves_nothing_behind() -> None:
 
 
 def test_copy_keeps_or_replaces_metadata() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.bucket("other")
         for size in (100, 2 * MIB + 3):
@@ -288,7 +288,7 @@ def test_copy_keeps_or_replaces_metadata() -> None:
 class Upload:
     """A multipart upload."""
 
-    def __init__(self, world: ClusterWorld, key: str = "big") -> None:
+    def __init__(self, world: InProcessCluster, key: str = "big") -> None:
         self.world, self.key = world, key
         self.id = ""
         self.etags: dict[int, str] = {}
@@ -340,7 +340,7 @@ class Upload:
 
 
 def test_last_or_only_part_may_be_empty() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for parts in ((b"",), (content(MIN_PART_BYTES, 1), b"")):
             upload = await Upload(world).start()
@@ -355,7 +355,7 @@ def test_last_or_only_part_may_be_empty() -> None:
 
 
 def test_multipart() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload = await Upload(world).start()
         one, two, three = content(MIN_PART_BYTES, 1), content(MIN_PART_BYTES + 9, 2), b"tail"
@@ -409,7 +409,7 @@ def test_multipart() -> None:
 
 
 def test_abort_removes_upload_and_parts() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload = await Upload(world).start()
         await upload.part(1, content(MIN_PART_BYTES))
@@ -425,7 +425,7 @@ def test_abort_removes_upload_and_parts() -> None:
 
 
 def test_parts_that_are_too_small_and_conditions_on_complete() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload = await Upload(world).start()
         await upload.part(1, b"small")
@@ -443,7 +443,7 @@ def test_parts_that_are_too_small_and_conditions_on_complete() -> None:
 
 
 def test_copied_parts() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         data = content(2 * MIN_PART_BYTES)
         await world.put("source", data)
@@ -480,7 +480,7 @@ def test_copied_parts() -> None:
 
 
 def test_parts_of_large_objects_use_large_stripes() -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload = await Upload(world, "k").start()
         parts = {3: content(8 * MIB), 4: content(8 * MIB, 1), 99: content(MIB + 1, 2)}

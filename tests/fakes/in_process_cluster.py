@@ -48,8 +48,8 @@ T = TypeVar("T")
 
 HOP_S = 0.001
 HEARTBEAT_S = 0.5
-TICKET_S = 60.0  # in virtual time
-_life: contextvars.ContextVar[Life | None] = contextvars.ContextVar("life", default=None)
+REQUEST_TIMEOUT_S = 60.0  # in virtual time
+_life: contextvars.ContextVar[NodeProcess | None] = contextvars.ContextVar("life", default=None)
 
 
 def content(size: int, seed: int = 0) -> bytes:
@@ -57,7 +57,7 @@ def content(size: int, seed: int = 0) -> bytes:
     return hashlib.shake_128(seed.to_bytes(8, "big")).digest(size)
 
 
-class Dark(Exception):
+class NodePoweredOff(Exception):
     """The node that was serving the request lost power."""
 
 
@@ -69,7 +69,7 @@ class InlineCpu:
 _SUBSYSTEMS = tuple(vars(Metrics()))
 
 
-class Notes:
+class NullMetrics:
     """Accepts any metrics call. Tests replace the methods that they want to observe."""
 
     def __init__(self) -> None:
@@ -87,7 +87,7 @@ class Notes:
 
 
 @dataclass(eq=False)
-class Life:
+class NodeProcess:
     """One run of a node's process. When it ends, its tasks are cancelled and it sends nothing more."""
 
     name: str
@@ -100,19 +100,19 @@ class Life:
 class FakeMembership:
     """One node's view of the others."""
 
-    def __init__(self, world: ClusterWorld, me: str) -> None:
+    def __init__(self, world: InProcessCluster, me: str) -> None:
         self._world = world
         self._me = me
         self._status = {name: Status.UP for name in world.names if name != me}
         self._changed_at = dict.fromkeys(self._status, world.clock.monotonic())
         self._published: dict[str, int] = {}
         self.changes = 0
-        self.heard: dict[str, int] = {}  # the published values that have reached the peers
+        self.propagated: dict[str, int] = {}  # the published values that have reached the peers
         self._callbacks: list[Callable[[str, Status, Status], None]] = []
 
     @property
     def incarnation(self) -> int:
-        return self._world.nodes[self._me].life.incarnation
+        return self._world.nodes[self._me].process.incarnation
 
     def alive(self) -> tuple[str, ...]:
         return tuple(n for n, s in self._status.items() if s in (Status.UP, Status.SUSPECT))
@@ -126,7 +126,7 @@ class FakeMembership:
     def is_quiet(self, peer: str) -> bool:
         node = self._world.nodes[peer]
         cut = frozenset((self._me, peer)) in self._world.cut
-        off_at = node.life.off_at
+        off_at = node.process.off_at
         quiet_for = self._world.clock.monotonic() - off_at if off_at is not None else 0.0
         return cut or quiet_for >= QUIET_AFTER_S
 
@@ -138,16 +138,16 @@ class FakeMembership:
         return SimpleNamespace(
             name=peer,
             status=self._status[peer],
-            incarnation=node.life.incarnation,
+            incarnation=node.process.incarnation,
             since_s=self._world.clock.monotonic() - self._changed_at[peer],
-            versions=node.membership.heard,
+            versions=node.membership.propagated,
         )
 
     def states(self) -> tuple[Any, ...]:
         return tuple(map(self.state, self._status))
 
     def published_by(self, peer: str, name: str) -> int:
-        return int(self._world.nodes[peer].membership.heard.get(name, 0))
+        return int(self._world.nodes[peer].membership.propagated.get(name, 0))
 
     def on_change(self, callback: Callable[[str, Status, Status], None]) -> None:
         self._callbacks.append(callback)
@@ -158,10 +158,10 @@ class FakeMembership:
     def publish(self, name: str, version: int) -> None:
         self._published[name] = version
         asyncio.get_running_loop().call_later(
-            HEARTBEAT_S / 2, lambda: self.heard.__setitem__(name, version)
+            HEARTBEAT_S / 2, lambda: self.propagated.__setitem__(name, version)
         )
 
-    def verdict(self, peer: str, status: Status) -> None:
+    def set_status(self, peer: str, status: Status) -> None:
         before = self._status[peer]
         if before is status:
             return
@@ -172,7 +172,7 @@ class FakeMembership:
         if status is Status.DEAD:
             guard.fail_waiting(peer)
             for stream in list(self._world.streams):
-                if (stream.life.name, stream.peer) == (peer, self._me):
+                if (stream.process.name, stream.peer) == (peer, self._me):
                     stream.break_off()
         elif before is Status.DEAD:
             guard.allow(peer)
@@ -183,7 +183,7 @@ class FakeMembership:
 class FakePeers:
     """Replaces `node.rpc.client.Peers` with guarded calls of the peer's handlers."""
 
-    def __init__(self, world: ClusterWorld, node: FakeNode) -> None:
+    def __init__(self, world: InProcessCluster, node: FakeNode) -> None:
         self._world = world
         self._node = node
 
@@ -198,7 +198,7 @@ class FakePeers:
             method.name,
             policy,
             guard.target("peer", peer, "lock" if method is Method.LOCK else "fast"),
-            lambda: self._world.deliver(self._node.life, peer, method, payload, expires),
+            lambda: self._world.deliver(self._node.process, peer, method, payload, expires),
             deadline=deadline,
         )
 
@@ -206,17 +206,17 @@ class FakePeers:
         target = self._node.guard.target("peer", peer, "fast")
         now = asyncio.get_running_loop().time()
         if not target.breaker.would_refuse(now):
-            self._world.deliver(self._node.life, peer, method, payload, now + 3.0)
+            self._world.deliver(self._node.process, peer, method, payload, now + 3.0)
 
     async def open_upload(self, peer: str, header: bytes, *, deadline: float) -> FakeUpload:
         if self._node.membership.is_dead(peer):
             raise TargetDown(f"{peer} is offline")
-        upload = FakeUpload(self._world, self._node.life, peer)
+        upload = FakeUpload(self._world, self._node.process, peer)
         await upload.open(header)
         return upload
 
     def open_download(self, peer: str, header: bytes, *, deadline: float) -> FakeDownload:
-        return FakeDownload(self._world, self._node.life, peer, header)
+        return FakeDownload(self._world, self._node.process, peer, header)
 
 
 _STALL_TIMEOUT_S = 3.0
@@ -226,8 +226,8 @@ _WINDOW = 4  # messages in flight per stream
 class _Pipe:
     """A stream between two nodes. It stalls when either has no power."""
 
-    def __init__(self, world: ClusterWorld, life: Life, peer: str) -> None:
-        self.world, self.life, self.peer = world, life, peer
+    def __init__(self, world: InProcessCluster, process: NodeProcess, peer: str) -> None:
+        self.world, self.process, self.peer = world, process, peer
         self.queue: asyncio.Queue[bytes | BaseException | None] = asyncio.Queue(_WINDOW)
         self.reply: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         self.reply.add_done_callback(lambda f: f.cancelled() or f.exception())
@@ -240,7 +240,7 @@ class _Pipe:
             raise TargetFailed(f"{self.peer} made no progress for {timeout_s} s") from None
 
     def passes(self, what: str) -> bool:
-        return self.world.sends(self.life, self.peer, what)
+        return self.world.sends(self.process, self.peer, what)
 
     def serving(self, task: asyncio.Task[None]) -> None:
         self.task = task
@@ -249,7 +249,7 @@ class _Pipe:
 
     def close(self) -> None:
         # A node without power cannot even close its streams.
-        if self.task is not None and self.life.alive:
+        if self.task is not None and self.process.alive:
             self.task.cancel()
 
 
@@ -261,20 +261,20 @@ class FakeUpload(_Pipe):
             return
         await asyncio.sleep(HOP_S)
         node = self.world.nodes[self.peer]
-        context = _context(self.life, 1e12)
+        context = _context(self.process, 1e12)
 
         async def run() -> None:
             try:
                 answer = await node.engine.storage.upload(context, header, self._data())
             except HoldfastError as error:
                 answer = error
-            if node.life.alive and not self.reply.done():
+            if node.process.alive and not self.reply.done():
                 if isinstance(answer, BaseException):
                     self.reply.set_exception(TargetFailed(str(answer)))
                 else:
                     self.reply.set_result(answer)
 
-        self.serving(self.world.spawn(node.life, run()))
+        self.serving(self.world.spawn(node.process, run()))
 
     def break_off(self) -> None:
         """Fails the stream after the receiver has declared the sender offline."""
@@ -315,8 +315,10 @@ class FakeUpload(_Pipe):
 
 
 class FakeDownload(_Pipe):
-    def __init__(self, world: ClusterWorld, life: Life, peer: str, header: bytes) -> None:
-        super().__init__(world, life, peer)
+    def __init__(
+        self, world: InProcessCluster, process: NodeProcess, peer: str, header: bytes
+    ) -> None:
+        super().__init__(world, process, peer)
         self._header = header
         self._opened = self._closed = False
 
@@ -331,7 +333,7 @@ class FakeDownload(_Pipe):
             if self.passes("download"):
                 await asyncio.sleep(HOP_S)
                 node = self.world.nodes[self.peer]
-                self.serving(self.world.spawn(node.life, self._serve(node)))
+                self.serving(self.world.spawn(node.process, self._serve(node)))
         item = await self.bounded(self.queue.get())
         if item is None:
             self._closed = True
@@ -346,10 +348,10 @@ class FakeDownload(_Pipe):
             self.task.cancel()
 
     async def _serve(self, node: FakeNode) -> None:
-        stream = node.engine.storage.download(_context(self.life, 1e12), self._header)
+        stream = node.engine.storage.download(_context(self.process, 1e12), self._header)
         try:
             async for message in stream:
-                if not self.world.sends(node.life, self.life.name, "download data"):
+                if not self.world.sends(node.process, self.process.name, "download data"):
                     return
                 await self.queue.put(bytes(message))  # copy: the buffer is reused
             await self.queue.put(None)
@@ -366,14 +368,14 @@ class FakeDownload(_Pipe):
 class FakeNode:
     """Provides the `Host` that `Engine` is built on, for one run of a node. The disks outlive it."""
 
-    def __init__(self, world: ClusterWorld, name: str, incarnation: int) -> None:
+    def __init__(self, world: InProcessCluster, name: str, incarnation: int) -> None:
         self.name = name
-        self.life = Life(name, incarnation)
+        self.process = NodeProcess(name, incarnation)
         self.incarnation = incarnation
         self.clock = world.clock
         self.rng = SeededRng(hash((world.seed, world.names.index(name), incarnation)))
         self.cpu = InlineCpu()
-        self.metrics = Notes()
+        self.metrics = NullMetrics()
         self.settings = SimpleNamespace(
             region="us-east-1",
             lifecycle_day_s=world.day_s,
@@ -391,7 +393,7 @@ class FakeNode:
         self.notify_bucket_change = self.notify_identity_change = None
         self.worker_revisions = lambda: (1 << 62, 1 << 62)
         self.bootstrap: Any = SimpleNamespace(end_of_move=world.end_of_move, is_stored=True)
-        self.facts: Any = Notes()
+        self.facts: Any = NullMetrics()
         self.guard = Guard(self.clock, self.rng, self.metrics)
         self.activity = self.guard.requests.activity
         self.arena = Arena(world.arena_bytes)
@@ -401,7 +403,7 @@ class FakeNode:
             world.drive_type(disk, self.arena.memory, self.clock.now) for disk in world.disks[name]
         ]
         for drive in self.drives:
-            drive.before_submit = lambda: world.sends(self.life, name, "drive op")
+            drive.before_submit = lambda: world.sends(self.process, name, "drive op")
         paths = [f"/{name}/disk{i + 1}" for i in range(len(self.drives))]
         self.gate = DriveGate(
             list(zip(paths, self.drives, strict=True)), self.guard, self.clock, self.metrics
@@ -416,7 +418,7 @@ class FakeNode:
         self.engine.locks.start()
         self.membership.publish(DRIVES_ONLINE, (1 << len(self.drives)) - 1)
         self.membership.publish(LEVEL, NEWEST)
-        self.membership.heard[DRIVES_ONLINE] = (1 << len(self.drives)) - 1
+        self.membership.propagated[DRIVES_ONLINE] = (1 << len(self.drives)) - 1
         self.membership.publish(VIEW, self.engine.cluster.view_number)
 
     @property
@@ -424,7 +426,7 @@ class FakeNode:
         return self.engine.objects
 
 
-class ClusterWorld:
+class InProcessCluster:
     """The cluster. Use `simulate`, or create it inside `run_virtual` and enter it with `async with`."""
 
     drive_type = MemoryDrive
@@ -488,17 +490,17 @@ class ClusterWorld:
         for name in self.names:
             self.nodes[name] = self._new_life(name)
         for name in self.names:
-            self.in_life(self.nodes[name].life, self.nodes[name].start)
+            self.run_in(self.nodes[name].process, self.nodes[name].start)
 
-    async def __aenter__(self) -> ClusterWorld:
+    async def __aenter__(self) -> InProcessCluster:
         self.start()
         await self.until(lambda: all(not n.engine.locks.table.recovering for n in self.up()))
         return self
 
     async def __aexit__(self, *_: object) -> None:
         for node in self.nodes.values():
-            node.life.alive = False
-            _end(node.life)
+            node.process.alive = False
+            _end(node.process)
         for _ in range(5):
             await asyncio.sleep(0)
         for node in self.nodes.values():
@@ -551,26 +553,26 @@ class ClusterWorld:
             view=sum(self.disks[s.node][s.drive].replaced for s in slots),
         )
 
-    def place(self, *weights: int, only: Iterable[int] = ()) -> None:
+    def set_weights(self, *weights: int, only: Iterable[int] = ()) -> None:
         """Changes the pool weights, which starts a rebalance. `only` limits which nodes learn of it."""
         self.former_weights, self.weights = self.weights, weights
         self.revision += 1
-        self.tell(only)
+        self.publish_topology(only)
 
     async def end_of_move(self, revision: int) -> None:
         if revision == self.revision and self.former_weights is not None:
             self.former_weights = None
             self.revision += 1
-            self.tell()
+            self.publish_topology()
 
-    def tell(self, only: Iterable[int] = ()) -> None:
+    def publish_topology(self, only: Iterable[int] = ()) -> None:
         """Gives the current topology to the nodes numbered in `only`, or to all."""
         for node in [self.node(number) for number in only] or self.up():
-            self.in_life(node.life, lambda n=node: n.engine.adopt(self.topology(n.name), ()))
-            self.in_life(node.life, node.engine.gauge)
+            self.run_in(node.process, lambda n=node: n.engine.adopt(self.topology(n.name), ()))
+            self.run_in(node.process, node.engine.gauge)
 
     def up(self) -> list[FakeNode]:
-        return [node for node in self.nodes.values() if node.life.alive]
+        return [node for node in self.nodes.values() if node.process.alive]
 
     def node(self, number: int) -> FakeNode:
         return self.nodes[self.names[number - 1]]
@@ -586,30 +588,30 @@ class ClusterWorld:
         return [disk for disks in self.disks.values() for disk in disks]
 
     # ---- running code on a node ----
-    def spawn(self, life: Life, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn(self, process: NodeProcess, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         context = contextvars.copy_context()
-        context.run(_life.set, life)
+        context.run(_life.set, process)
         return asyncio.get_running_loop().create_task(work, context=context)
 
-    def in_life(self, life: Life, work: Callable[[], None]) -> None:
+    def run_in(self, process: NodeProcess, work: Callable[[], None]) -> None:
         context = contextvars.copy_context()
-        context.run(_life.set, life)
+        context.run(_life.set, process)
         context.run(work)
 
     async def on(self, number: int, work: Callable[[ObjectStore, float], Awaitable[T]]) -> T:
         """Runs a request on a node. Raises `NodePoweredOff` if the node loses power meanwhile."""
         node = self.node(number)
-        deadline = self.clock.monotonic() + TICKET_S
+        deadline = self.clock.monotonic() + REQUEST_TIMEOUT_S
 
         async def run() -> T:
             return await work(node.objects, deadline)
 
-        task = self.spawn(node.life, run())
+        task = self.spawn(node.process, run())
         try:
             return await asyncio.shield(task)
         except asyncio.CancelledError:
             if task.cancelled():
-                raise Dark(node.name) from None
+                raise NodePoweredOff(node.name) from None
             task.cancel()
             raise
 
@@ -619,34 +621,36 @@ class ClusterWorld:
                 await asyncio.sleep(0.05)
 
     # ---- network ----
-    def sends(self, life: Life, target: str, what: str) -> bool:
+    def sends(self, process: NodeProcess, target: str, what: str) -> bool:
         """Returns whether a node's message to a peer or to a local drive is delivered."""
-        if not life.alive:
+        if not process.alive:
             return False
-        self.on_send(life.name, target, what)
-        if not life.alive or self.lose(life.name, target, what):
+        self.on_send(process.name, target, what)
+        if not process.alive or self.lose(process.name, target, what):
             return False
-        if target == life.name:
+        if target == process.name:
             return True
-        return self.nodes[target].life.alive and frozenset((life.name, target)) not in self.cut
+        return (
+            self.nodes[target].process.alive and frozenset((process.name, target)) not in self.cut
+        )
 
-    def _arrives(self, sender: Life, target: Life, what: str) -> bool:
+    def _arrives(self, sender: NodeProcess, target: NodeProcess, what: str) -> bool:
         if target.alive:
             self.on_receive(sender.name, target.name, what)
         return target.alive
 
     def deliver(
-        self, life: Life, peer: str, method: Method, payload: bytes, expires: float
+        self, process: NodeProcess, peer: str, method: Method, payload: bytes, expires: float
     ) -> asyncio.Future[bytes]:
         loop = asyncio.get_running_loop()
         answer: asyncio.Future[bytes] = loop.create_future()
         answer.add_done_callback(lambda f: f.cancelled() or f.exception())
-        if not self.sends(life, peer, method.name):
+        if not self.sends(process, peer, method.name):
             return answer
         target = self.nodes[peer]
 
         async def handle() -> None:
-            context = _context(life, expires)
+            context = _context(process, expires)
             error: HoldfastError | None = None
             result = b""
             try:
@@ -654,11 +658,11 @@ class ClusterWorld:
                 result = got if isinstance(got, bytes) else await got
             except HoldfastError as failed:
                 error = failed
-            if self.sends(target.life, life.name, f"{method.name} answer"):
+            if self.sends(target.process, process.name, f"{method.name} answer"):
                 loop.call_later(HOP_S, arrive, result, error)
 
         def arrive(result: bytes, error: HoldfastError | None) -> None:
-            if answer.done() or not self._arrives(target.life, life, f"{method.name} answer"):
+            if answer.done() or not self._arrives(target.process, process, f"{method.name} answer"):
                 return
             if error is None:
                 answer.set_result(result)
@@ -667,8 +671,8 @@ class ClusterWorld:
                 answer.set_exception(error)
 
         def begin() -> None:
-            if self._arrives(life, target.life, method.name):
-                self.spawn(target.life, handle())
+            if self._arrives(process, target.process, method.name):
+                self.spawn(target.process, handle())
 
         # Keep FIFO order as a connection does; timers with equal times fire in any order.
         self._in_flight.append(begin)
@@ -679,22 +683,24 @@ class ClusterWorld:
     def power_off(self, number: int) -> None:
         """Cuts a node's power immediately. May be called from `on_send`, in the middle of the node's own code."""
         node = self.node(number)
-        node.life.alive = False
-        node.life.off_at = self.clock.monotonic()
+        node.process.alive = False
+        node.process.off_at = self.clock.monotonic()
         for drive in node.drives:
             drive.power_off()
         loop = asyncio.get_running_loop()
-        loop.call_soon(_end, node.life)
-        life = node.life
-        loop.call_later(SUSPECT_AFTER_S, self._declare, life, Status.SUSPECT)
-        loop.call_later(OFFLINE_AFTER_S, self._declare, life, Status.DEAD)
+        loop.call_soon(_end, node.process)
+        process = node.process
+        loop.call_later(SUSPECT_AFTER_S, self._declare, process, Status.SUSPECT)
+        loop.call_later(OFFLINE_AFTER_S, self._declare, process, Status.DEAD)
 
-    def _declare(self, life: Life, status: Status) -> None:
-        if self.nodes[life.name].life is not life:
+    def _declare(self, process: NodeProcess, status: Status) -> None:
+        if self.nodes[process.name].process is not process:
             return
         for other in self.up():
-            if other.name != life.name:
-                self.in_life(other.life, lambda o=other: o.membership.verdict(life.name, status))
+            if other.name != process.name:
+                self.run_in(
+                    other.process, lambda o=other: o.membership.set_status(process.name, status)
+                )
 
     async def power_on(self, number: int) -> None:
         name = self.names[number - 1]
@@ -702,35 +708,35 @@ class ClusterWorld:
         old.arena.close()
         node = self.nodes[name] = self._new_life(name)
         for other in self.nodes.values():
-            if not other.life.alive:
-                node.membership.verdict(other.name, Status.DEAD)
-        self.in_life(node.life, node.start)
+            if not other.process.alive:
+                node.membership.set_status(other.name, Status.DEAD)
+        self.run_in(node.process, node.start)
         await asyncio.sleep(HEARTBEAT_S)
         for other in self.up():
             if other.name != name:
                 # A new incarnation implies that the old one is offline.
                 for status in (Status.DEAD, Status.UP):
-                    self.in_life(
-                        other.life, lambda o=other, s=status: o.membership.verdict(name, s)
+                    self.run_in(
+                        other.process, lambda o=other, s=status: o.membership.set_status(name, s)
                     )
         await self.until(lambda: not node.engine.locks.table.recovering)
 
     async def replace(self, number: int, drive: int) -> Disk:
         """Gives a powered-off node an empty drive, starts the node and updates every node's topology."""
         name = self.names[number - 1]
-        assert not self.nodes[name].life.alive
+        assert not self.nodes[name].process.alive
         fresh = self.disks[name][drive] = Disk(self._replacement_ids.bytes(16), replaced=True)
         await self.power_on(number)
-        self.tell()
+        self.publish_topology()
         await asyncio.sleep(
             HEARTBEAT_S + 3.5
         )  # until all peers know and the drive has been checked
         for node in self.up():
-            self.in_life(node.life, node.engine.gauge)
+            self.run_in(node.process, node.engine.gauge)
         await asyncio.sleep(HEARTBEAT_S)
         return fresh
 
-    async def notice(self) -> None:
+    async def detect_failures(self) -> None:
         """Waits until the peers have declared a powered-off node offline."""
         await asyncio.sleep(OFFLINE_AFTER_S + 0.5)
 
@@ -739,8 +745,8 @@ class ClusterWorld:
         """Runs the resolver and the repair job on every node until all queues are empty."""
         for _ in range(rounds):
             for node in self.up():
-                await self.spawn(node.life, node.engine.resolver.round())
-                await self.spawn(node.life, node.engine.repairs.round())
+                await self.spawn(node.process, node.engine.resolver.round())
+                await self.spawn(node.process, node.engine.repairs.round())
             await asyncio.sleep(2.0)
             if not any(self.pending()):
                 # Unreferenced shard files are unlinked.
@@ -764,8 +770,8 @@ class ClusterWorld:
 
     async def census(self, number: int = 1) -> RedundancyReport:
         node = self.node(number)
-        deadline = self.clock.monotonic() + TICKET_S
-        return await self.spawn(node.life, node.engine.census.take(deadline=deadline))
+        deadline = self.clock.monotonic() + REQUEST_TIMEOUT_S
+        return await self.spawn(node.process, node.engine.census.take(deadline=deadline))
 
     # ---- requests ----
     async def bucket(self, name: str = "bucket", at: int = 1) -> None:
@@ -790,7 +796,9 @@ class ClusterWorld:
     async def delete(self, key: str, *, at: int = 1, bucket: str = "bucket") -> None:
         await self.on(at, lambda o, d: o.delete(bucket, key, deadline=d))
 
-    async def cut_short(self, number: int, messages: int, work: Coroutine[Any, Any, Any]) -> None:
+    async def crash_during(
+        self, number: int, messages: int, work: Coroutine[Any, Any, Any]
+    ) -> None:
         """Runs `work` on a node that loses power at its `messages`th message, if it sends that many."""
         node, left = self.node(number), messages
 
@@ -802,46 +810,46 @@ class ClusterWorld:
 
         self.on_send = sent
         with suppress(HoldfastError, asyncio.CancelledError):
-            await asyncio.wait({self.spawn(node.life, work)})
+            await asyncio.wait({self.spawn(node.process, work)})
         self.on_send = lambda sender, target, what: None
-        await self.notice()
+        await self.detect_failures()
 
     async def keys(self, *, at: int = 1, bucket: str = "bucket", **options: Any) -> list[str]:
         page = await self.on(at, lambda o, d: o.list_objects(bucket, deadline=d, **options))
         return [o.key for o in page.objects]
 
 
-def _context(life: Life, deadline: float) -> PeerContext:
+def _context(process: NodeProcess, deadline: float) -> PeerContext:
     return PeerContext(
-        peer=life.name, incarnation=life.incarnation, request_id="", deadline=deadline
+        peer=process.name, incarnation=process.incarnation, request_id="", deadline=deadline
     )
 
 
-def _end(life: Life) -> None:
-    for task in list(life.tasks):
+def _end(process: NodeProcess) -> None:
+    for task in list(process.tasks):
         task.cancel()
 
 
 def _task_factory(loop: asyncio.AbstractEventLoop, work: Any, **options: Any) -> asyncio.Task[Any]:
     context = options.get("context")
-    life = _life.get() if context is None else context.get(_life)
+    process = _life.get() if context is None else context.get(_life)
     task: asyncio.Task[Any] = asyncio.Task(work, loop=loop, **options)
-    if life is not None:
-        life.tasks.add(task)
-        task.add_done_callback(life.tasks.discard)
-        if not life.alive:
+    if process is not None:
+        process.tasks.add(task)
+        task.add_done_callback(process.tasks.discard)
+        if not process.alive:
             task.cancel()
     return task
 
 
-W = TypeVar("W", bound=ClusterWorld)
+W = TypeVar("W", bound=InProcessCluster)
 
 
 def simulate(
-    test: Callable[[ClusterWorld], Coroutine[Any, Any, None]], **options: Any
-) -> ClusterWorld:
+    test: Callable[[InProcessCluster], Coroutine[Any, Any, None]], **options: Any
+) -> InProcessCluster:
     """Runs `test` on a new cluster in virtual time. An unhandled exception in any task fails it too."""
-    return simulate_with(ClusterWorld, test, **options)
+    return simulate_with(InProcessCluster, test, **options)
 
 
 def simulate_with(

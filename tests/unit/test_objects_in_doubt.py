@@ -10,7 +10,7 @@ from node.errors import OutcomeUnknown, Unavailable
 from node.limits import MIB
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from tests.fakes.cluster_world import ClusterWorld, content, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 
 COORDINATOR = 2
 SMALL, LARGE = 2_000, MIB + 300_000
@@ -22,7 +22,7 @@ OLD, NEW = b"old", b"new"
 def test_reader_resolves_partial_commit(reached: int, dark: bool) -> None:
     """All commit responses are lost, so only the drives know the outcome."""
 
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", OLD, at=COORDINATOR)
         await asyncio.sleep(5)
@@ -41,7 +41,7 @@ def test_reader_resolves_partial_commit(reached: int, dark: bool) -> None:
         wanted = (NEW,) if reached >= 8 else (OLD,)
         if dark:
             world.power_off(COORDINATOR)
-            await world.notice()
+            await world.detect_failures()
             wanted = (OLD, NEW)  # depends on the remaining drives
         first: bytes | None = None
         for node in (1, 3, 4):
@@ -72,7 +72,7 @@ def test_reader_resolves_partial_commit(reached: int, dark: bool) -> None:
 
 @pytest.mark.parametrize("reached", range(17))
 def test_background_job_resolves_unread_partial_commits(reached: int) -> None:
-    async def scenario(world: ClusterWorld) -> None:
+    async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         for key in ("small", "large", "gone"):
             await world.put(key, OLD)
