@@ -12,12 +12,12 @@ import socket
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
 from bench import procfs
+from chaos.lab.system import signal_pids
 
 ROOT = Path(__file__).resolve().parents[1]
 START_TIMEOUT_S = 120.0
@@ -63,8 +63,7 @@ class DevCluster:
         self.folder, self.settings, self.nodes, self.checkout = folder, settings, nodes, checkout
         self.access_key, self.secret_key = "bench-root", secrets.token_hex(16)
         self.base_port = free_base_port()
-        self.process: subprocess.Popen[str] | None = None
-        self.ready = threading.Event()
+        self.process: subprocess.Popen[bytes] | None = None
 
     @property
     def endpoints(self) -> list[str]:
@@ -74,7 +73,6 @@ class DevCluster:
         """Starts the cluster and returns the seconds until it accepted writes."""
         # Treat SIGTERM like Ctrl-C, so that a terminated benchmark stops its cluster.
         signal.signal(signal.SIGTERM, signal.default_int_handler)
-        self.ready.clear()
         self.folder.mkdir(parents=True, exist_ok=True)
         inherited = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
         settings = dict(self.settings)
@@ -89,22 +87,22 @@ class DevCluster:
         options = ["--nodes", str(self.nodes), "--drives", "4", "--dir", str(self.folder / "data")]
         options += ["--durability", durability]
         begun = time.monotonic()
-        self.process = subprocess.Popen(
-            [*DEV, *options, "--base-port", str(self.base_port)],
-            cwd=self.checkout,
-            env=env,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            stdin=subprocess.DEVNULL,
-            text=True,
-            start_new_session=True,
-        )
-        threading.Thread(target=self._drain, daemon=True).start()
-        while not self.ready.wait(0.1):
+        log_path = self.folder / "dev.log"
+        with log_path.open("wb") as log:
+            self.process = subprocess.Popen(
+                [*DEV, *options, "--base-port", str(self.base_port)],
+                cwd=self.checkout,
+                env=env,
+                stdout=log,
+                stderr=subprocess.STDOUT,
+                stdin=subprocess.DEVNULL,
+                start_new_session=True,
+            )
+        while "ready" not in (output := log_path.read_text(errors="replace")).splitlines():
             if self.process.poll() is not None or time.monotonic() - begun > START_TIMEOUT_S:
                 self.stop()
-                said = self.log_path.read_text()[-3000:] if self.log_path.exists() else ""
-                raise ClusterFailed(f"the cluster did not start; its output ends with:\n{said}")
+                raise ClusterFailed(f"the cluster did not start:\n{output[-3000:]}")
+            time.sleep(0.1)
         took_s = time.monotonic() - begun
         # Load each console now. Otherwise the node loads it after 30 s, during a measurement.
         for node in range(self.nodes):
@@ -116,19 +114,6 @@ class DevCluster:
                 console.getresponse().read()
         return took_s
 
-    @property
-    def log_path(self) -> Path:
-        return self.folder / "dev.log"
-
-    def _drain(self) -> None:
-        assert self.process is not None and self.process.stdout is not None
-        with open(self.log_path, "w") as log:
-            for line in self.process.stdout:
-                log.write(line)
-                log.flush()
-                if line.strip() == "ready":
-                    self.ready.set()
-
     def stop(self) -> None:
         if self.process is None:
             return
@@ -137,9 +122,7 @@ class DevCluster:
         try:
             self.process.wait(20)
         except subprocess.TimeoutExpired:
-            for pid in pids:
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
+            signal_pids(pids, signal.SIGKILL)
             self.process.wait()
         self.process = None
 
@@ -156,12 +139,10 @@ class DevCluster:
     def frozen(self, node: int | None) -> Iterator[None]:
         """Pauses a node's processes for the duration of the block, so that its peers declare it offline."""
         pids = self.node_pids()[node - 1] if node else []
-        for pid in pids:
-            os.kill(pid, signal.SIGSTOP)
+        signal_pids(pids, signal.SIGSTOP)
         if pids:
             time.sleep(5)  # time for the peers to detect it
         try:
             yield
         finally:
-            for pid in pids:
-                os.kill(pid, signal.SIGCONT)
+            signal_pids(pids, signal.SIGCONT)

@@ -20,10 +20,9 @@ _VERSIONED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConf
 def send(cluster: DevCluster, method: str, path: str, query: Query, body: bytes) -> tuple[int, str]:
     """Sends a signed request to the first node and returns the status and body."""
     host = cluster.endpoints[0].removeprefix("http://")
-    signer = Signer(cluster.access_key, cluster.secret_key, "us-east-1")
+    signer = Signer(cluster.access_key, cluster.secret_key)
     sha = hashlib.sha256(body).hexdigest()
-    target, lines = signer.header(method, host, path, query, sha)
-    headers = dict(line.split(": ", 1) for line in lines.splitlines())
+    target, headers = signer.sign(method, host, path, query, sha)
     md5 = hashlib.md5(body, usedforsecurity=False).digest()
     headers["Content-MD5"] = base64.b64encode(md5).decode()
     connection = http.client.HTTPConnection(host, timeout=120)

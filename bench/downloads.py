@@ -32,9 +32,9 @@ for target in sys.argv[2:]:
     connection = http.client.HTTPConnection(sys.argv[1], timeout=60)
     began = time.perf_counter()
     connection.request("GET", target)
-    answer = connection.getresponse()
-    size = sum(iter(lambda: len(answer.read(1 << 20)), 0))
-    print(answer.status, size, time.perf_counter() - began)
+    response = connection.getresponse()
+    size = sum(iter(lambda: len(response.read(1 << 20)), 0))
+    print(response.status, size, time.perf_counter() - began)
 """
 
 
@@ -42,26 +42,23 @@ class Downloads:
     """Slow and fast clients that download one object. The slow ones are spread over all nodes."""
 
     def __init__(self, cluster: DevCluster) -> None:
-        self._signer = Signer(cluster.access_key, cluster.secret_key, "us-east-1")
+        self._signer = Signer(cluster.access_key, cluster.secret_key)
         self._hosts = [urlsplit(endpoint).netloc for endpoint in cluster.endpoints]
         self.responses: Counter[str] = Counter()
         self.taken: Counter[int] = Counter()
-
-    def _target(self, method: str, host: str, path: str) -> str:
-        return self._signer.presign(method, host, path)[0]
 
     def prepare(self) -> None:
         host = self._hosts[0]
         for path, body in (("/bench", b""), ("/bench/object", bytes(SIZE))):
             connection = http.client.HTTPConnection(host, timeout=120)
-            connection.request("PUT", self._target("PUT", host, path), body)
+            connection.request("PUT", self._signer.presign("PUT", host, path), body)
             status = connection.getresponse().status
             if status != 200:
                 raise ClusterFailed(f"PUT {path} returned {status}")
 
     async def slow(self, number: int) -> None:
         host = self._hosts[number % len(self._hosts)]
-        target = self._target("GET", host, "/bench/object")
+        target = self._signer.presign("GET", host, "/bench/object")
         connection = socket.socket()
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, STEP)
         connection.setblocking(False)
@@ -82,7 +79,7 @@ class Downloads:
     async def quick(self, count: int) -> list[float]:
         """Downloads the object `count` times in sequence from one node and returns the MiB/s of each."""
         host = self._hosts[0]
-        targets = [self._target("GET", host, "/bench/object") for _ in range(count)]
+        targets = [self._signer.presign("GET", host, "/bench/object") for _ in range(count)]
         process = await asyncio.create_subprocess_exec(
             sys.executable, "-c", QUICK, host, *targets, stdout=asyncio.subprocess.PIPE
         )

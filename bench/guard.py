@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import hashlib
 import http.client
 import json
 import math
@@ -31,7 +30,7 @@ from bench import procfs
 from bench.cluster import ClusterFailed, DevCluster, scratch_dir
 from bench.engine import MIB
 from bench.run import RESULTS, CaseFailed, endpoints, load, machine_name
-from iam.signer import sign_headers
+from chaos.signer import EMPTY_SHA, Signer
 from node.cli.client import console_of
 
 CONSOLE_PATH = "/admin/v1/cluster"  # requested by the console's first page
@@ -118,15 +117,12 @@ def console(cluster: DevCluster, seconds: float) -> Round:
     """Requests the cluster status from the admin API over one connection."""
     where = urlsplit(console_of(cluster.endpoints[0]))
     connection = http.client.HTTPConnection(where.hostname or "", where.port, timeout=10)
+    signer = Signer(cluster.access_key, cluster.secret_key)
     took: list[float] = []
     pids = cluster.pids()
     before, until = procfs.cpu_ticks(pids), time.monotonic() + seconds
     while time.monotonic() < until:
-        headers = {"host": where.netloc}
-        headers |= sign_headers(
-            "GET", CONSOLE_PATH, (), headers, cluster.access_key, cluster.secret_key, "us-east-1",
-            time.time(), hashlib.sha256().hexdigest(),
-        )  # fmt: skip
+        _, headers = signer.sign("GET", where.netloc, CONSOLE_PATH, sha=EMPTY_SHA)
         began = time.perf_counter()
         connection.request("GET", CONSOLE_PATH, headers=headers)
         response = connection.getresponse()
@@ -186,9 +182,9 @@ def run(starts: int, pairs: int, seconds: float, screen: Console) -> Iterator[Pa
         try:
             for guard in ("on", "off") if number % 2 == 0 else ("off", "on"):
                 clusters[guard] = start(guard)
-            for turn in range(number * pairs, (number + 1) * pairs):
-                yield measure_pair(clusters["on"], clusters["off"], turn, seconds)
-                screen.print(f"pair {turn + 1} of {starts * pairs}", style="dim")
+            for pair in range(number * pairs, (number + 1) * pairs):
+                yield measure_pair(clusters["on"], clusters["off"], pair, seconds)
+                screen.print(f"pair {pair + 1} of {starts * pairs}", style="dim")
         finally:
             for cluster in clusters.values():
                 stop(cluster)

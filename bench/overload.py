@@ -49,7 +49,7 @@ class Responses:
 
 def upload_head(signer: Signer, host: str, number: int) -> bytes:
     """Returns the request head of an upload that waits for 100 Continue."""
-    target, _ = signer.presign("PUT", host, f"/bench/large/{number}")
+    target = signer.presign("PUT", host, f"/bench/large/{number}")
     return (
         f"PUT {target} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {GIB}\r\n"
         "Expect: 100-continue\r\nConnection: close\r\n\r\n"
@@ -61,7 +61,7 @@ def probe_rejections(endpoints: list[str], keys: tuple[str, str], seconds: float
 
     The upload clients' own measurements include the delay of their busy event loop.
     """
-    signer, until = Signer(*keys, "us-east-1"), time.monotonic() + seconds
+    signer, until = Signer(*keys), time.monotonic() + seconds
     took_s = []
     while time.monotonic() < until:
         for endpoint in endpoints:
@@ -81,7 +81,7 @@ class UploadClients:
     """The upload clients, which share one event loop. They wait for 100 Continue, as the AWS SDKs do."""
 
     def __init__(self, cluster: DevCluster, responses: Responses) -> None:
-        self._signer = Signer(cluster.access_key, cluster.secret_key, "us-east-1")
+        self._signer = Signer(cluster.access_key, cluster.secret_key)
         self._responses = responses
 
     async def upload(self, endpoint: str, number: int, chunk: bytes, pause_s: float) -> None:
@@ -230,17 +230,8 @@ def main() -> int:
     cluster = DevCluster(scratch_dir(), {"HOLDFAST_MEMORY_LIMIT": args.memory})
     try:
         cluster.start()
-        first = [
-            "--bucket",
-            "bench",
-            "--create-bucket",
-            "--op",
-            "put",
-            "--count",
-            "100",
-            "--strict",
-        ]
-        load(cluster, [*endpoints(cluster, None), *first])
+        first = "--bucket bench --create-bucket --op put --count 100 --strict"
+        load(cluster, [*endpoints(cluster, None), *first.split()])
         found = asyncio.run(overload(cluster, args))
     finally:
         cluster.stop()

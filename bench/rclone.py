@@ -13,8 +13,6 @@ from pathlib import Path
 
 from bench.cluster import ROOT, ClusterFailed, free_base_port
 
-READY_S = 30.0
-
 
 def program() -> str | None:
     """Returns the path of rclone, or None. scripts/test-setup.sh installs one."""

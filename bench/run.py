@@ -231,8 +231,10 @@ def table(rows: list[dict[str, Any]], last: dict[str, Figures]) -> Table:
         figures, case = row["figures"], row["case"]
         value, before = figures.get(row["metric"]), last.get(case, {}).get(row["metric"])
         change = f"{(value / before - 1) * 100:+.1f} %" if value and before else ""
-        ratio = row.get("beside")
-        compared, target = (ratio, row["aim_beside"]) if row["aim_beside"] else (value, row["aim"])
+        ratio = row.get("baseline_ratio")
+        compared, target = (
+            (ratio, row["baseline_aim"]) if row["baseline_aim"] else (value, row["aim"])
+        )
         if row["variant"] == RCLONE:  # earlier results and targets apply only to Holdfast
             change, target = "", None
         missed = compared is not None and target is not None and compared > target
@@ -314,21 +316,8 @@ def run_group(
             clusters[name] = made
             took = made.start()
             screen.print(f"cluster {durability} {name} ready after {took:.1f} s in {made.folder}")
-            load(
-                made,
-                [
-                    "--endpoint",
-                    made.endpoints[0],
-                    "--bucket",
-                    "bench",
-                    "--create-bucket",
-                    "--op",
-                    "list",
-                    "--count",
-                    "1",
-                    "--strict",
-                ],
-            )
+            create = "--bucket bench --create-bucket --op list --count 1 --strict"
+            load(made, ["--endpoint", made.endpoints[0], *create.split()])
         if rclone.program() and any(case.baseline for case in cases):
             baseline = rclone.Rclone(folder / "rclone")
             baseline.start()
@@ -352,8 +341,8 @@ def run_group(
                 if found:
                     rows.append({
                         "case": case.name, "variant": name, "durability": durability,
-                        "metric": case.metric, "aim": case.aim, "aim_beside": case.baseline_aim,
-                        "beside": ratio_to_baseline(found, rounds[RCLONE], case.metric),
+                        "metric": case.metric, "aim": case.aim, "baseline_aim": case.baseline_aim,
+                        "baseline_ratio": ratio_to_baseline(found, rounds[RCLONE], case.metric),
                         "figures": median_figures(found), "rounds": found,
                     })  # fmt: skip
     finally:

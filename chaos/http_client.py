@@ -5,8 +5,6 @@ It has no connection pool and no retries, because they would hide the failures t
 
 from __future__ import annotations
 
-import hashlib
-import hmac
 import os
 import socket
 import time
@@ -16,7 +14,8 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from typing import Any
 
-Query = Iterable[tuple[str, str]]
+from chaos.signer import Query, Signer
+
 Network = Callable[[], AbstractContextManager[Any]]  # selects the network namespace for new sockets
 MAX_IDLE_S = 2.0  # the server may be closing a connection that has been idle for longer
 
@@ -195,7 +194,7 @@ class Credentials:
 
     @staticmethod
     def from_environment() -> Credentials:
-        """From AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, as every S3 client reads them."""
+        """Reads AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."""
         return Credentials(
             access_key=os.environ["AWS_ACCESS_KEY_ID"],
             secret_key=os.environ["AWS_SECRET_ACCESS_KEY"],
@@ -205,34 +204,12 @@ class Credentials:
         return {"AWS_ACCESS_KEY_ID": self.access_key, "AWS_SECRET_ACCESS_KEY": self.secret_key}
 
 
-def _quote(text: str) -> str:
-    return urllib.parse.quote(text, safe="-_.~")
-
-
 def sign(
     credentials: Credentials, method: str, host: str, path: str, query: Query = ()
 ) -> tuple[str, dict[str, str]]:
-    """Target and headers of a SigV4 request with an unsigned payload, dated now."""
-    amz_date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-    scope = f"{amz_date[:8]}/{credentials.region}/s3/aws4_request"
-    key = b"AWS4" + credentials.secret_key.encode()
-    for part in scope.split("/"):
-        key = hmac.digest(key, part.encode(), "sha256")
-    path = urllib.parse.quote(path, safe="/-_.~")
-    text = "&".join(f"{_quote(k)}={_quote(v)}" for k, v in sorted(query))
-    payload, names = "UNSIGNED-PAYLOAD", "host;x-amz-content-sha256;x-amz-date"
-    lines = [method, path, text, f"host:{host}", f"x-amz-content-sha256:{payload}"]
-    lines += [f"x-amz-date:{amz_date}", "", names, payload]
-    digest = hashlib.sha256("\n".join(lines).encode()).hexdigest()
-    signature = hmac.digest(
-        key, f"AWS4-HMAC-SHA256\n{amz_date}\n{scope}\n{digest}".encode(), "sha256"
-    ).hex()
-    return path + (f"?{text}" if text else ""), {
-        "x-amz-content-sha256": payload,
-        "x-amz-date": amz_date,
-        "Authorization": f"AWS4-HMAC-SHA256 Credential={credentials.access_key}/{scope}, "
-        f"SignedHeaders={names}, Signature={signature}",
-    }
+    """Returns the target and headers of a request signed now. `path` must not be URL-encoded yet."""
+    signer = Signer(credentials.access_key, credentials.secret_key, credentials.region)
+    return signer.sign(method, host, urllib.parse.quote(path, safe="/-_.~"), query)
 
 
 class S3Client:

@@ -1,4 +1,7 @@
-"""SigV4 for the load client: a key derived once, signatures made before the clock starts."""
+"""Signs S3 requests with SigV4 for the chaos tool, the benchmarks and the tests.
+
+It shares no code with the server's verifier, so an error in one cannot hide the same error in the other.
+"""
 
 from __future__ import annotations
 
@@ -22,9 +25,9 @@ def query_string(pairs: Query) -> str:
 
 
 class Signer:
-    """Signs with the time of its making: a run must be shorter than 15 minutes with headers."""
+    """Signs with its creation time, so its signed headers expire after 15 minutes. Paths must be URL-encoded."""
 
-    def __init__(self, access_key: str, secret_key: str, region: str) -> None:
+    def __init__(self, access_key: str, secret_key: str, region: str = "us-east-1") -> None:
         self.date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         self.scope = f"{self.date[:8]}/{region}/s3/aws4_request"
         self.access_key, self.key = access_key, b"AWS4" + secret_key.encode()
@@ -36,8 +39,8 @@ class Signer:
         text = f"AWS4-HMAC-SHA256\n{self.date}\n{self.scope}\n{digest}"
         return hmac.digest(self.key, text.encode(), "sha256").hex()
 
-    def presign(self, method: str, host: str, path: str, query: Query = ()) -> tuple[str, str]:
-        """Target of a presigned URL valid for a day, and no header lines."""
+    def presign(self, method: str, host: str, path: str, query: Query = ()) -> str:
+        """Returns the request target of a presigned URL that is valid for one day."""
         text = query_string(
             [
                 *query,
@@ -49,21 +52,21 @@ class Signer:
             ]
         )
         canonical = f"{method}\n{path}\n{text}\nhost:{host}\n\nhost\n{UNSIGNED}"
-        return f"{path}?{text}&X-Amz-Signature={self._signature(canonical)}", ""
+        return f"{path}?{text}&X-Amz-Signature={self._signature(canonical)}"
 
-    def header(
+    def sign(
         self, method: str, host: str, path: str, query: Query = (), sha: str = UNSIGNED
-    ) -> tuple[str, str]:
-        """Target, and header lines that end in CRLF."""
+    ) -> tuple[str, dict[str, str]]:
+        """Returns the request target and the headers to add. `sha` is the payload's SHA-256."""
         text = query_string(query)
         names = "host;x-amz-content-sha256;x-amz-date"
         canonical = (
             f"{method}\n{path}\n{text}\nhost:{host}\nx-amz-content-sha256:{sha}\n"
             f"x-amz-date:{self.date}\n\n{names}\n{sha}"
         )
-        lines = (
-            f"x-amz-content-sha256: {sha}\r\nx-amz-date: {self.date}\r\n"
-            f"Authorization: AWS4-HMAC-SHA256 Credential={self.access_key}/{self.scope}, "
-            f"SignedHeaders={names}, Signature={self._signature(canonical)}\r\n"
-        )
-        return path + (f"?{text}" if text else ""), lines
+        return path + (f"?{text}" if text else ""), {
+            "x-amz-content-sha256": sha,
+            "x-amz-date": self.date,
+            "Authorization": f"AWS4-HMAC-SHA256 Credential={self.access_key}/{self.scope}, "
+            f"SignedHeaders={names}, Signature={self._signature(canonical)}",
+        }

@@ -1,4 +1,4 @@
-"""What guards cost is told from pairs of rounds: the median, how sure it is, and no verdict beyond that."""
+"""Tests the statistics of the guard overhead benchmark: median, confidence interval and verdict."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from bench.guard import WORK, Pair, Round, costs, estimate
 
 
 def test_interval_is_that_of_the_sign_test() -> None:
-    # Ranks by the tables of the binomial distribution: 6 -> 1 and 6, 12 -> 3 and 10, 20 -> 6 and 15.
+    # Expected ranks are from tables of the binomial distribution.
     for count, low, high in ((6, 1, 6), (12, 3, 10), (20, 6, 15)):
         values = [float(rank) for rank in range(1, count + 1)]
         random.Random(count).shuffle(values)
@@ -18,7 +18,7 @@ def test_interval_is_that_of_the_sign_test() -> None:
         assert (found.median, found.low, found.high) == ((count + 1) / 2, low, high)
 
 
-def test_few_pairs_say_nothing() -> None:
+def test_too_few_pairs_give_no_interval() -> None:
     found = estimate([1.0, 1.1, 0.9, 1.0, 1.0])
     assert found.low is None and found.verdict(2) == "too few pairs"
 
@@ -26,17 +26,17 @@ def test_few_pairs_say_nothing() -> None:
 @pytest.mark.parametrize(
     ("values", "verdict"),
     [
-        ([0.5, 0.6, 0.4, 0.5, 1.0, 0.2], "kept"),
+        ([0.5, 0.6, 0.4, 0.5, 1.0, 0.2], "met"),
         ([3.0, 4.0, 2.5, 3.5, 3.0, 5.0], "missed"),
-        ([-9.0, 1.0, 0.5, 1.5, 1.0, 8.0], "not shown"),
+        ([-9.0, 1.0, 0.5, 1.5, 1.0, 8.0], "inconclusive"),
     ],
 )
-def test_a_verdict_needs_the_whole_interval(values: list[float], verdict: str) -> None:
+def test_verdict_depends_on_the_entire_interval(values: list[float], verdict: str) -> None:
     assert estimate(values).verdict(2) == verdict
 
 
 def test_costs_compare_each_round_with_its_neighbour() -> None:
-    """The machine becomes three times slower on the way, and the answer stays."""
+    """The result is unchanged when the machine becomes three times slower during the run."""
 
     def work(ms: float) -> dict[str, Round]:
         return {name: Round(request_ms=ms, cpu_ms=2 * ms) for name in WORK}

@@ -1,4 +1,4 @@
-"""What the benchmarks write into catalogs is what drives would have written."""
+"""Tests that drives accept the catalog rows that the benchmarks write directly."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def opened(path: Path, *, fresh: bool = False) -> Catalog:
     return Catalog(Engine(str(path / "catalog")), DRIVE, lambda: 1.0, fresh=fresh)
 
 
-def test_a_filled_bucket_is_listed_and_counted(tmp_path: Path) -> None:
+def test_prefilled_bucket_is_listed_and_counted(tmp_path: Path) -> None:
     catalog = opened(tmp_path, fresh=True)
     epoch = ep.make(1, ep.Attempts("test", 1).next())
     record = rec.Record(epoch=epoch, base=ep.ZERO, kind=rec.Kind.OBJECT, mtime_ns=7, owner="me")

@@ -1,4 +1,4 @@
-"""Running clusters are hurt only with their permission, and every node is left running."""
+"""Tests that faults reach a running cluster only if it has opted in, and that its nodes are restarted."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ esac
 """
 
 
-def test_a_dev_cluster_without_the_permit_is_left_alone(tmp_path: Path) -> None:
+def test_dev_cluster_without_permit_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(LabError, match="start it with `holdfast dev --allow-chaos`"):
         RunningDevCluster(tmp_path).up()
 
 
-def test_a_pid_that_was_given_anew_is_never_signalled(tmp_path: Path) -> None:
+def test_reused_pid_is_never_signalled(tmp_path: Path) -> None:
     node = {"s3": "http://127.0.0.1:1", "console": "http://127.0.0.1:2", "peer": "127.0.0.1:3"}
     permit = {"user": "u", "password": "p", "nodes": [node] * 4}
     (tmp_path / "chaos.json").write_text(json.dumps(permit))
     (tmp_path / "node1").mkdir()
-    (tmp_path / "node1" / "pid").write_text("1")  # somebody else's
+    (tmp_path / "node1" / "pid").write_text("1")  # an unrelated process
     world = RunningDevCluster(tmp_path)
     world.up()
     assert world.s3(1) == ("127.0.0.1", 1) and world.pids(1) == []
@@ -43,7 +43,7 @@ def test_a_pid_that_was_given_anew_is_never_signalled(tmp_path: Path) -> None:
 
 @pytest.fixture
 def docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A `docker` that writes down what it is told; there is no engine behind it."""
+    """Installs a fake `docker` command that logs its arguments."""
     script = tmp_path / "docker"
     script.write_text(DOCKER)
     script.chmod(0o755)
@@ -53,31 +53,31 @@ def docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def answer(folder: Path, allowed: str) -> None:
+def set_label(folder: Path, allowed: str) -> None:
     environ = ["HOLDFAST_ROOT_USER=u", "HOLDFAST_ROOT_PASSWORD=p"]
     config = {"Labels": {"holdfast.allow-chaos": allowed}, "Env": environ}
     (folder / "answer").write_text(json.dumps([{"Config": config}]))
 
 
 def test_containers_need_the_label(docker: Path) -> None:
-    answer(docker, "no")
+    set_label(docker, "no")
     with pytest.raises(LabError, match="ALLOW_CHAOS=yes make up"):
         ComposeCluster().up()
 
 
-def test_containers_are_killed_paused_and_brought_back(docker: Path) -> None:
-    answer(docker, "yes")
+def test_containers_are_killed_paused_and_restored(docker: Path) -> None:
+    set_label(docker, "yes")
     world = ComposeCluster()
     world.up()
     assert world.credentials.access_key == "u" and world.s3(3) == ("127.0.0.1", 9020)
     faults = [Fault(kind=Kind.KILL, nodes=(2,)), Fault(kind=Kind.FREEZE, nodes=(3,), at=0.01)]
-    evil = FaultInjector(world, faults)
-    evil.start()
-    while len(evil.done) < 2:
-        assert not evil.over.wait(0.01)
-    evil.finish()
-    said = (docker / "log").read_text().splitlines()
-    assert said[-4:] == [
+    injector = FaultInjector(world, faults)
+    injector.start()
+    while len(injector.done) < 2:
+        assert not injector.over.wait(0.01)
+    injector.finish()
+    commands = (docker / "log").read_text().splitlines()
+    assert commands[-4:] == [
         "compose kill node2",
         "compose pause node3",
         "compose start node2",
