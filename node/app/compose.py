@@ -180,7 +180,7 @@ class Node:
         self.membership = Membership(
             me=me,
             peers=others,
-            pulse=heartbeats,
+            heartbeats=heartbeats,
             links=self.peers,
             clock=self.clock,
             observer=self.metrics.guard,

@@ -86,6 +86,7 @@ class Engine:
         self.lock_service = build_lock_service(node, topology, self.locks)
         self.cluster = cluster = build_cluster(node, topology, self.locks)
         self.data_path = path = build_data_path(node, cluster, self.lock_service)
+        self.buckets = path.buckets
         self.storage = StorageHandlers(
             cluster.member, self.locks, node.gate, node.arena, node.clock
         )
@@ -160,7 +161,7 @@ class Engine:
             Method.ADMIN: node.facts.on_admin,
             Method.BUCKET: self._on_bucket
             if node.notify_bucket_change
-            else self.data_path.buckets.on_changed,
+            else self.buckets.on_changed,
         }
 
     async def start(self, jobs: Callable[[Engine, PrincipalIdBackfill], Iterable[Job]]) -> None:
@@ -207,12 +208,12 @@ class Engine:
     def _start_services(self) -> None:
         """Starts the rollback check and the lock server, which other nodes wait for."""
 
-        async def vouch(_deadline: float) -> None:
+        async def check(_deadline: float) -> None:
             await self.rollback_check.run_once()
 
         due = self.rollback_check.is_due
         self.runner.start(
-            Job(name="vouch", interval_s=WATERMARK_STARTUP_INTERVAL_S, work=vouch, is_due=due)
+            Job(name="vouch", interval_s=WATERMARK_STARTUP_INTERVAL_S, work=check, is_due=due)
         )
         self.locks.start()
 
@@ -314,7 +315,7 @@ class Engine:
 
     async def _on_bucket(self, context: PeerContext, notice: bytes) -> bytes:
         """Handles a peer's bucket change, and responds only when every worker has dropped its cached copy."""
-        answer = self.data_path.buckets.on_changed(context, notice)
+        answer = self.buckets.on_changed(context, notice)
         assert self._node.notify_bucket_change is not None
         if not await self._node.notify_bucket_change(notice, context.deadline - _RESPONSE_MARGIN_S):
             raise TargetFailed("some workers of this node have not confirmed the change yet")

@@ -159,9 +159,7 @@ class Worker(Node):
         return await self.engine.identity.handle_announcement(payload)
 
     def _on_bucket(self, payload: bytes) -> bytes:
-        return (
-            b"" if self.engine is None else self.engine.data_path.buckets.on_changed(None, payload)
-        )
+        return b"" if self.engine is None else self.engine.buckets.on_changed(None, payload)
 
     def _on_stop(self, _payload: bytes) -> bytes:
         self.stopping.set()
@@ -342,10 +340,10 @@ class _ReadOnlyCopies(DriveCopies):
 
 
 def _jobs(worker: Worker, engine: Engine, _conversion: PrincipalIdBackfill) -> Iterable[Job]:
-    async def judge() -> None:
+    async def evaluate_peers() -> None:
         engine.cluster.latencies.evaluate(worker.metrics.quorum)
 
-    return (job("gauges", GAUGES_INTERVAL_S, judge), *per_process_jobs(engine))
+    return (job("gauges", GAUGES_INTERVAL_S, evaluate_peers), *per_process_jobs(engine))
 
 
 def _every(_item: object) -> bool:

@@ -12,12 +12,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Protocol
+from typing import Protocol
 
-from locks.messages import Release
+from locks.messages import Owner, Release
 from locks.messages import encode as encode_lock
 from node.app.audit import AuditSink
-from node.app.builders.data_path import DataPath
 from node.app.machine import App
 from node.app.workers import messages as ipc
 from node.app.workers.channel import MessageChannel, Response
@@ -26,6 +25,7 @@ from node.app.workers.lock_owners import owner_process
 from node.app.workers.messages import Subject
 from node.app.workers.relay import answer as answer_relayed
 from node.app.workers.shared_epochs import SharedEpochCache
+from node.buckets.registry import BucketRegistry
 from node.buckets.throttle import Throttle
 from node.drives.boot import DriveProbe
 from node.drives.format import Format, encode_format
@@ -60,7 +60,7 @@ _NOTIFY_TIMEOUT_S = BUCKET_NOTIFY_TIMEOUT_S - 1.0
 class Engine(ports.Engine, Protocol):
     """The parts of node.app.engine.Engine that the supervisor uses."""
 
-    data_path: DataPath
+    buckets: BucketRegistry
     throttle: Throttle
 
 
@@ -228,7 +228,7 @@ class Supervisor:
         engine, now = self._node.engine, self._clock.monotonic()
         if engine is None or self._stopping:
             return
-        held: dict[Any, list[str]] = {}
+        held: dict[Owner, list[str]] = {}
         for entry in engine.locks.table.snapshot(now, limit=LOCK_TABLE_ENTRIES):
             owner = entry.owner
             if owner.node == engine.topology.me and owner_process(owner.attempt) == number:
@@ -373,7 +373,7 @@ class Supervisor:
     async def _on_bucket(self, notice: bytes) -> bytes:
         """Passes a worker's bucket change to this node's processes. The worker notifies the peers."""
         engine = self._engine()
-        engine.data_path.buckets.on_changed(None, notice)
+        engine.buckets.on_changed(None, notice)
         await self.notify_bucket_change(notice, self._clock.monotonic() + _NOTIFY_TIMEOUT_S)
         return b""
 
