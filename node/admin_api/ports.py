@@ -297,7 +297,7 @@ class Migrations(Protocol):
 
     async def pause(self, bucket: str, paused: bool, *, deadline: float) -> Migration: ...
 
-    async def ask(
+    async def request(
         self,
         scope: Scope,
         caller: Caller,

@@ -14,8 +14,8 @@ from functools import partial
 from importlib.metadata import version
 
 from erasure.codec import backend_name
+from node.app.apis import build_console, build_minio_admin, build_s3
 from node.app.audit import AuditMiddleware, AuditSink, build_audit_log
-from node.app.builders.apis import build_console, build_minio_admin, build_s3
 from node.app.certificate import CertificateMonitor
 from node.app.engine import Engine
 from node.app.jobs import jobs

@@ -57,7 +57,7 @@ def add_migration_routes(router: APIRouter, services: Services, access: AccessCo
     ) -> models.Migration:
         """Starts a task without waiting for it: copy, switch, verify, content, repair or back."""
         requester = await access.authenticate(request)
-        return await services.migrations.ask(
+        return await services.migrations.request(
             request.scope,
             requester.caller,
             bucket,
