@@ -201,7 +201,7 @@ async def test_a_node_that_was_stopped_leaves_the_others_running(
     await printed(capsys, "\nready\n")
     first, second = cluster.processes
     first.terminate()
-    await printed(capsys, "node1 was stopped; the others go on")
+    await printed(capsys, "node1 was stopped; the other nodes keep running")
     assert second.returncode is None and not running.done()
     second.terminate()
     assert await running == 0
