@@ -12,6 +12,7 @@ from urllib.parse import quote
 import typer
 
 from iam.actions import text_warnings
+from node.cli import buckets, identities, migrate, nodes, pools, replication
 from node.cli.admin_requests import (
     AsJson,
     ConsoleOption,
@@ -21,14 +22,8 @@ from node.cli.admin_requests import (
     print_json,
     rows_of,
 )
-from node.cli.buckets import bucket_app
 from node.cli.heal import heal_app
-from node.cli.identities import iam_app
 from node.cli.logs import logs, trace
-from node.cli.migrate import migrate_app
-from node.cli.nodes import node_app
-from node.cli.pools import pool_app
-from node.cli.replication import replication_app
 from node.cli.rewrap import rewrap, usage
 from node.cli.screen import screen, table
 from node.cli.status import print_status
@@ -45,13 +40,21 @@ def register(app: typer.Typer) -> None:
     app.command()(trace)
     app.command()(support)
     app.add_typer(heal_app(), name="heal")
-    app.add_typer(bucket_app(), name="bucket")
-    app.add_typer(iam_app(), name="iam")
-    app.add_typer(pool_app(), name="pool")
-    app.add_typer(node_app(), name="node")
-    app.add_typer(replication_app(), name="replication")
-    app.add_typer(migrate_app(), name="migrate")
-    for name, text, commands in (
+    groups: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
+        ("bucket", "List buckets, set quotas and import bucket settings.", buckets.COMMANDS),
+        ("iam", "Import identities from MinIO or RustFS.", identities.COMMANDS),
+        ("pool", "Add, drain and remove pools of nodes without downtime.", pools.COMMANDS),
+        ("node", "Restart, stop and replace nodes.", nodes.COMMANDS),
+        (
+            "replication",
+            "Monitor and resync bucket replication to remote targets.",
+            replication.COMMANDS,
+        ),
+        (
+            "migrate",
+            "Migrate buckets from another S3 endpoint, with all their versions, while applications run.",
+            migrate.COMMANDS,
+        ),
         ("account", "Manage additional accounts, each with its own users and buckets.", _ACCOUNT),
         ("user", "Manage users.", _USER),
         ("key", "Manage the access keys of users.", _KEY),
@@ -59,7 +62,8 @@ def register(app: typer.Typer) -> None:
         ("encryption", "Manage the master keys for server-side encryption.", _ENCRYPTION),
         ("locks", "List and release locks.", _LOCKS),
         ("drive", "Accept and rebuild drives.", _DRIVE),
-    ):
+    )
+    for name, text, commands in groups:
         group = typer.Typer(no_args_is_help=True, help=text, pretty_exceptions_enable=False)
         for command_name, command in commands.items():
             group.command(name=command_name)(command)

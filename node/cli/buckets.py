@@ -24,18 +24,6 @@ from node.config.sizes import parse_size
 from node.errors import ConfigError
 
 
-def bucket_app() -> typer.Typer:
-    app = typer.Typer(
-        no_args_is_help=True,
-        help="List buckets, set quotas and import bucket settings.",
-        pretty_exceptions_enable=False,
-    )
-    app.command(name="list")(_list)
-    app.command(name="quota")(_quota)
-    app.command(name="import")(_import)
-    return app
-
-
 def _list(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
@@ -121,3 +109,6 @@ def _format_quota(row: dict[str, Any]) -> str:
     if row.get("quota_objects"):
         limits.append(f"{row['quota_objects']:,} objects")
     return ", ".join(limits)
+
+
+COMMANDS = {"list": _list, "quota": _quota, "import": _import}

@@ -14,17 +14,6 @@ from node.cli.policy_corrections import bucket_policies_in, correct_bucket_polic
 from node.config.sources import environment
 
 
-def iam_app() -> typer.Typer:
-    app = typer.Typer(
-        no_args_is_help=True,
-        help="Import identities from MinIO or RustFS.",
-        pretty_exceptions_enable=False,
-    )
-    app.command(name="import")(_import)
-    app.command(name="correct")(_correct)
-    return app
-
-
 def _import(
     archive: Annotated[
         Path,
@@ -82,3 +71,6 @@ def _correct(
     print_section("to review", found["differences"])
     if not found["done"]:
         typer.echo("No policy in this archive needs to be corrected.")
+
+
+COMMANDS = {"import": _import, "correct": _correct}

@@ -44,17 +44,6 @@ _MAX_DETAIL_LINES = 20
 _FIRST_POLL_S = 0.1
 
 
-def migrate_app() -> typer.Typer:
-    app = typer.Typer(
-        help="Migrate buckets from another S3 endpoint, with all their versions, while applications run.",
-        pretty_exceptions_enable=False,
-        no_args_is_help=True,
-    )
-    for command in (plan, start, status, pause, resume, switch, verify, repair, back, finish):
-        app.command()(command)
-    return app
-
-
 def _path(bucket: str, what: str = "") -> str:
     return f"/migrations/{quote(bucket, safe='-_.~')}{what}"
 
@@ -389,3 +378,9 @@ def finish(
     """End the migration and stop reading from the source. This cannot be undone."""
     call_api("POST", _path(bucket, "/finish"), {"force": force}, endpoint=endpoint, console=console)
     typer.echo(f"{bucket}: finishing; the migration's state is removed in the background")
+
+
+COMMANDS = {
+    each.__name__: each
+    for each in (plan, start, status, pause, resume, switch, verify, repair, back, finish)
+}

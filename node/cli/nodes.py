@@ -33,17 +33,6 @@ Force = Annotated[
 ]
 
 
-def node_app() -> typer.Typer:
-    app = typer.Typer(
-        no_args_is_help=True,
-        help="Restart, stop and replace nodes.",
-        pretty_exceptions_enable=False,
-    )
-    for name, command in (("restart", _restart), ("stop", _stop), ("replace", _replace)):
-        app.command(name=name)(command)
-    return app
-
-
 def _restart(
     names: Annotated[
         list[str] | None,
@@ -213,3 +202,6 @@ class NodeController:
         return call_api(
             method, path, body, endpoint=self._endpoint, console=self._console, query=query
         )
+
+
+COMMANDS = {"restart": _restart, "stop": _stop, "replace": _replace}

@@ -22,17 +22,6 @@ _STEPS = {
 }
 
 
-def pool_app() -> typer.Typer:
-    app = typer.Typer(
-        no_args_is_help=True,
-        help="Add, drain and remove pools of nodes without downtime.",
-        pretty_exceptions_enable=False,
-    )
-    for name, command in (("list", _list), ("add", _add), ("drain", _drain), ("remove", _remove)):
-        app.command(name=name)(command)
-    return app
-
-
 def _list(
     as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
 ) -> None:
@@ -157,3 +146,6 @@ def _progress(move: dict[str, Any] | None) -> str:
         f": {move.get('moved', 0)} moved ({format_bytes(move.get('bytes'))}), at most {left} keys "
         f"left to scan{eta}{problem}"
     )
+
+
+COMMANDS = {"list": _list, "add": _add, "drain": _drain, "remove": _remove}

@@ -6,8 +6,6 @@ import asyncio
 from typing import Any
 from urllib.parse import quote
 
-import typer
-
 from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
 from node.cli.screen import screen
 from node.cli.status import format_duration
@@ -15,17 +13,6 @@ from node.runtime.system import SystemClock
 
 RESYNC_POLL_S = 2.0
 RESYNC_STALL_TIMEOUT_S = 60.0  # the command stops following a resync that is blocked for this long
-
-
-def replication_app() -> typer.Typer:
-    app = typer.Typer(
-        help="Monitor and resync bucket replication to remote targets.",
-        pretty_exceptions_enable=False,
-        no_args_is_help=True,
-    )
-    app.command("status")(_status)
-    app.command("resync")(_resync)
-    return app
 
 
 def _path(bucket: str) -> str:
@@ -93,3 +80,6 @@ def _show(answer: dict[str, Any], as_json: bool) -> None:
             f"{what} {state}: {resync['seen']:,} versions scanned, {resync['lined_up']:,} queued",
             markup=False,
         )
+
+
+COMMANDS = {"status": _status, "resync": _resync}

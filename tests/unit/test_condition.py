@@ -60,7 +60,7 @@ def test_errors_are_added_up_and_forgotten() -> None:
     group = settled()
     for _ in range(7):
         group.failed("d")
-    assert group.members["d"].failing and "7 errors lately" in group.notices()[0]
+    assert group.members["d"].failing and "7 recent errors" in group.notices()[0]
     play(group, 3 * HOUR)
     assert not group.members["d"].failing and group.members["d"].step is Avoidance.PREFERRED
 

@@ -22,20 +22,17 @@ class BucketMetrics:
             r, "holdfast_tallies_mended", "Bucket usage counters that a recount corrected."
         )
         self._expired = Counters(
-            r,
-            "holdfast_lifecycle_expired",
-            "Versions, delete markers and multipart uploads that lifecycle rules deleted.",
-            ["what"],
+            r, "holdfast_lifecycle_expired",
+            "Versions, delete markers and multipart uploads that lifecycle rules deleted.", ["what"],
             known=("current", "noncurrent", "marker", "upload"),
-        )
+        )  # fmt: skip
         self._inventories = Counters(
             r, "holdfast_inventories_delivered", "Completed inventory reports."
         )
         self._dropped_lines = Counters(
-            r,
-            "holdfast_access_log_lines_dropped",
+            r, "holdfast_access_log_lines_dropped",
             "Access log lines dropped because the buffer was full and the target bucket unavailable.",
-        )
+        )  # fmt: skip
 
     def set_usage(self, objects: int, size_bytes: int) -> None:
         self._objects.cell().value = float(objects)
@@ -59,12 +56,9 @@ class DeliveryMetrics:
 
     def __init__(self, r: CollectorRegistry, kind: str, what: str) -> None:
         self._sent = Counters(
-            r,
-            f"holdfast_{kind}",
-            f"{what}: delivered, failed (will be retried) or dropped.",
-            ["outcome"],
+            r, f"holdfast_{kind}", f"{what}: delivered, failed (will be retried) or dropped.", ["outcome"],
             known=("delivered", "failed", "dropped"),
-        )
+        )  # fmt: skip
         self._waiting = Gauges(
             r, f"holdfast_{kind}_waiting", f"{what} pending on the delivering node; 0 on others."
         )

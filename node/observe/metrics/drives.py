@@ -37,42 +37,30 @@ class DriveMetrics:
         self._integrity = integrity
         self._cells: dict[tuple[str, str], HistogramCell] = {}
         self.checks = Histograms(
-            r,
-            "rustfs_disk_state_check_duration_seconds",
-            "Duration of drive state checks. A check that times out counts as 3 s.",
-            _CHECK_BOUNDS_S,
-        )
+            r, "rustfs_disk_state_check_duration_seconds",
+            "Duration of drive state checks. A check that times out counts as 3 s.", _CHECK_BOUNDS_S,
+        )  # fmt: skip
         self._check_timeouts = Counters(
-            r,
-            "rustfs_disk_state_check_timeouts",
-            "Drive state checks that timed out or were rejected.",
-            ["set"],
-        )
+            r, "rustfs_disk_state_check_timeouts", "Drive state checks that timed out or were rejected.", ["set"],
+        )  # fmt: skip
         self._states = Gauges(
-            r,
-            "holdfast_drive_state",
+            r, "holdfast_drive_state",
             "0 online, 1 starting, 2 unformatted, 3 foreign, 4 wrong, 5 corrupt, 6 condemned, 7 hung, 8 offline.",
             ["drive"],
-        )
+        )  # fmt: skip
         self._seconds = Histograms(
-            r,
-            "holdfast_drive_operation_duration_seconds",
-            "Duration of drive operations. Small operations are sampled.",
-            CALL_BOUNDS_S,
-            ["drive", "operation"],
-        )
+            r, "holdfast_drive_operation_duration_seconds",
+            "Duration of drive operations. Small operations are sampled.", CALL_BOUNDS_S, ["drive", "operation"],
+        )  # fmt: skip
         self._total = Gauges(r, "holdfast_drive_total_bytes", "File system size.", ["drive"])
         self._free = Gauges(r, "holdfast_drive_free_bytes", "File system free space.", ["drive"])
         self._reserve = Gauges(
             r, "holdfast_drive_reserve_bytes", "Space reserved for deletes and repair.", ["drive"]
         )
         self.sync_seconds = Histograms(
-            r,
-            "holdfast_drive_sync_duration_seconds",
-            "Duration of catalog syncs, sampled by drive state checks.",
-            CALL_BOUNDS_S,
-            ["drive"],
-        )
+            r, "holdfast_drive_sync_duration_seconds", "Duration of catalog syncs, sampled by drive state checks.",
+            CALL_BOUNDS_S, ["drive"],
+        )  # fmt: skip
 
     def disk_check(self, seconds: float) -> None:
         self.checks.cell().observe(seconds)

@@ -22,12 +22,9 @@ class CascadeMetrics:
         self._clock = clock
         self._correlator = Correlator()
         self._count = Counters(
-            r,
-            "holdfast_cascades",
-            "Detected cascading failures.",
-            ["pattern"],
+            r, "holdfast_cascades", "Detected cascading failures.", ["pattern"],
             known=[pattern.name for pattern in PATTERNS],
-        )
+        )  # fmt: skip
         text = "1 while a cascading failure is in progress."
         Computed(r, "holdfast_cascade_active", text, ["pattern"], self._active_values)
 

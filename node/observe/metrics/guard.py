@@ -38,30 +38,20 @@ class GuardMetrics:
         self._cells: dict[tuple[str, str, str], tuple[ValueCell, HistogramCell | None]] = {}
         self._last_breaker_state: dict[tuple[str, str], int] = {}
         self._outcomes = Counters(
-            r,
-            "holdfast_guard_outcomes",
-            "Guarded calls by path (s3, peer, drive, job, admin), name and outcome.",
+            r, "holdfast_guard_outcomes", "Guarded calls by path (s3, peer, drive, job, admin), name and outcome.",
             ["path", "name", "outcome"],
-        )
+        )  # fmt: skip
         self.seconds = Histograms(
-            r,
-            "holdfast_guard_duration_seconds",
-            "Duration of guarded calls that were admitted.",
-            CALL_BOUNDS_S,
+            r, "holdfast_guard_duration_seconds", "Duration of guarded calls that were admitted.", CALL_BOUNDS_S,
             ["path", "name"],
-        )
+        )  # fmt: skip
         self._breakers = Gauges(
-            r,
-            "holdfast_breaker_state",
-            "Circuit breaker to a peer: 0 closed, 1 half-open, 2 open.",
-            ["peer", "class"],
-        )
+            r, "holdfast_breaker_state", "Circuit breaker to a peer: 0 closed, 1 half-open, 2 open.", ["peer", "class"],
+        )  # fmt: skip
         self._transitions = Counters(
-            r,
-            "holdfast_breaker_transitions",
-            "Circuit breaker state changes, by new state.",
+            r, "holdfast_breaker_transitions", "Circuit breaker state changes, by new state.",
             ["peer", "class", "state"],
-        )
+        )  # fmt: skip
         self._up = Gauges(r, "holdfast_peer_up", "1 if the peer is online, else 0.", ["peer"])
         self._lost = Counters(r, "holdfast_peer_lost", "Times the peer went offline.", ["peer"])
         self._suspicion = Gauges(

@@ -22,26 +22,18 @@ class IdentityMetrics:
     def __init__(self, r: CollectorRegistry, cascades: CascadeMetrics) -> None:
         self._cascades = cascades
         self.reads = Histograms(
-            r,
-            "rustfs_config_read_duration_seconds",
-            "Duration of identity (iam) and configuration (config) reads, including retries.",
-            _READ_BOUNDS_S,
-            ["operation"],
-            known=_OPERATIONS,
-        )
+            r, "rustfs_config_read_duration_seconds",
+            "Duration of identity (iam) and configuration (config) reads, including retries.", _READ_BOUNDS_S,
+            ["operation"], known=_OPERATIONS,
+        )  # fmt: skip
         self._timeouts = Counters(
-            r,
-            "rustfs_config_read_timeouts",
-            "Identity and configuration reads that timed out after 10 s.",
-            ["operation"],
-            known=_OPERATIONS,
-        )
+            r, "rustfs_config_read_timeouts", "Identity and configuration reads that timed out after 10 s.",
+            ["operation"], known=_OPERATIONS,
+        )  # fmt: skip
         self._version = Gauges(r, "holdfast_identity_version", "Version of the identities in use.")
         self._lag = Gauges(
-            r,
-            "holdfast_identity_lag_seconds",
-            "How long a newer version has been known but not loaded.",
-        )
+            r, "holdfast_identity_lag_seconds", "How long a newer version has been known but not loaded.",
+        )  # fmt: skip
 
     def config_read(self, operation: str, seconds: float) -> None:
         """Records the duration of a read, including one that timed out."""
@@ -63,27 +55,20 @@ class VaultMetrics:
 
     def __init__(self, r: CollectorRegistry) -> None:
         self._unavailable = Gauges(
-            r,
-            "holdfast_vault_unavailable",
-            "1 while Vault is sealed or unreachable, or rejects this node's token.",
-        )
+            r, "holdfast_vault_unavailable", "1 while Vault is sealed or unreachable, or rejects this node's token.",
+        )  # fmt: skip
         self._expiring = Gauges(
-            r,
-            "holdfast_vault_token_expiring",
-            "1 while this node's Vault token expires soon and cannot be renewed.",
-        )
+            r, "holdfast_vault_token_expiring", "1 while this node's Vault token expires soon and cannot be renewed.",
+        )  # fmt: skip
         self._expiry = Gauges(
-            r,
-            "holdfast_vault_token_expiry_timestamp_seconds",
+            r, "holdfast_vault_token_expiry_timestamp_seconds",
             "When this node's Vault token expires unless it is renewed; 0 if never or unknown.",
-        )
+        )  # fmt: skip
         self._failures = Counters(
-            r,
-            "holdfast_vault_failures",
+            r, "holdfast_vault_failures",
             "Failed key requests: Vault was unavailable, it denied the key, or the key version is withdrawn.",
-            ["reason"],
-            known=("unavailable", "denied", "withdrawn"),
-        )
+            ["reason"], known=("unavailable", "denied", "withdrawn"),
+        )  # fmt: skip
 
     def vault_state(self, *, unavailable: bool, expiring: bool, expiry_s: float) -> None:
         self._unavailable.cell().value = float(unavailable)

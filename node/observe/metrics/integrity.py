@@ -23,24 +23,19 @@ class IntegrityMetrics:
             r, "holdfast_rotten_blocks", "Corrupt blocks, by drive or peer.", ["drive"]
         )
         self._corrupt_reads = Counters(
-            r,
-            "holdfast_corrupt_reads",
+            r, "holdfast_corrupt_reads",
             "Reads that failed because the object's data or key is corrupt and cannot be reconstructed.",
-        )
+        )  # fmt: skip
         self._scrubbed = Counters(r, "holdfast_scrubbed_bytes", "Bytes scrubbed.", ["drive"])
         self._faults = Counters(
-            r,
-            "holdfast_scrub_faults",
-            "Scrub errors queued for repair: row, inline, rotten (corrupt file), missing (file).",
-            ["reason"],
+            r, "holdfast_scrub_faults",
+            "Scrub errors queued for repair: row, inline, rotten (corrupt file), missing (file).", ["reason"],
             known=("row", "inline", "rotten", "missing"),
-        )
+        )  # fmt: skip
         self._last_scrub = Gauges(
-            r,
-            "holdfast_scrub_last_pass_timestamp_seconds",
-            "When the drive's last full scrub ended, or when the drive was added.",
-            ["drive"],
-        )
+            r, "holdfast_scrub_last_pass_timestamp_seconds",
+            "When the drive's last full scrub ended, or when the drive was added.", ["drive"],
+        )  # fmt: skip
 
     def shard_replaced(self, reason: str) -> None:
         self._replaced.cell(reason).value += 1.0

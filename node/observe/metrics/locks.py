@@ -22,19 +22,12 @@ class LockMetrics:
     def __init__(self, r: CollectorRegistry, cascades: CascadeMetrics) -> None:
         self._cascades = cascades
         self._retries = Counters(
-            r,
-            "rustfs_config_lock_retries",
-            "Lock retries, by resource class.",
-            ["operation"],
-            known=LOCK_CLASSES,
-        )
+            r, "rustfs_config_lock_retries", "Lock retries, by resource class.", ["operation"], known=LOCK_CLASSES,
+        )  # fmt: skip
         self._timeouts = Counters(
-            r,
-            "rustfs_config_lock_timeouts",
-            "Lock acquisitions that failed after all retries, by resource class.",
-            ["operation"],
-            known=LOCK_CLASSES,
-        )
+            r, "rustfs_config_lock_timeouts", "Lock acquisitions that failed after all retries, by resource class.",
+            ["operation"], known=LOCK_CLASSES,
+        )  # fmt: skip
         self._seconds = Histograms(
             r, "holdfast_lock_wait_seconds", "Time to acquire a lock.", CALL_BOUNDS_S, ["class"]
         )
@@ -43,10 +36,9 @@ class LockMetrics:
         )
         self._held = Gauges(r, "holdfast_locks_held", "Locks granted or queued on this node.")
         self._broken = Counters(
-            r,
-            "holdfast_locks_broken",
+            r, "holdfast_locks_broken",
             "Locks revoked from an unresponsive, offline or expired holder, or released by force.",
-        )
+        )  # fmt: skip
 
     def on_retry(self, resource_class: str) -> None:
         self._retries.cell(resource_class).value += 1.0

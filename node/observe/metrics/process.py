@@ -20,25 +20,18 @@ class ProcessMetrics:
     def __init__(self, r: CollectorRegistry, clock: Clock | None) -> None:
         self._used: Callable[[], int] | None = None
         Computed(
-            r,
-            "holdfast_memory_bytes",
-            "Memory used by the node, including its drive processes.",
-            [],
+            r, "holdfast_memory_bytes", "Memory used by the node, including its drive processes.", [],
             lambda: [] if self._used is None else [((), float(self._used()))],
-        )
+        )  # fmt: skip
         Computed(
-            r,
-            "holdfast_clock_timestamp_seconds",
-            "This node's wall clock at the time of the scrape.",
-            [],
+            r, "holdfast_clock_timestamp_seconds", "This node's wall clock at the time of the scrape.", [],
             lambda: [] if clock is None else [((), clock.now())],
-        )
+        )  # fmt: skip
         self._memory_limit = Gauges(r, "holdfast_memory_limit_bytes", "HOLDFAST_MEMORY_LIMIT.")
         self._certificate = Gauges(
-            r,
-            "holdfast_certificate_not_after_timestamp_seconds",
+            r, "holdfast_certificate_not_after_timestamp_seconds",
             "When this node's TLS certificate expires; 0 without TLS.",
-        )
+        )  # fmt: skip
         self._workers = Gauges(r, "holdfast_workers", "Processes of this node that serve clients.")
         self._worker_exits = Counters(
             r, "holdfast_workers_ended", "Workers that exited unexpectedly and were replaced."

@@ -22,39 +22,28 @@ class QuorumMetrics:
         self._margin_wanted: dict[int, int] = {}
         self._online = Gauges(r, "holdfast_set_drives_online", "Online drives.", ["set"])
         self._read_tolerance = Gauges(
-            r,
-            "holdfast_set_read_tolerance",
-            "Further drive failures that reads tolerate. Reads fail below 0.",
+            r, "holdfast_set_read_tolerance", "Further drive failures that reads tolerate. Reads fail below 0.",
             ["set"],
-        )
+        )  # fmt: skip
         self._write_tolerance = Gauges(
-            r,
-            "holdfast_set_write_tolerance",
-            "Further drive failures that writes tolerate. Writes fail below 0.",
+            r, "holdfast_set_write_tolerance", "Further drive failures that writes tolerate. Writes fail below 0.",
             ["set"],
-        )
+        )  # fmt: skip
         self._margins = Histograms(
-            r,
-            "holdfast_stripe_margin",
-            "Spare shards of acknowledged writes, beyond the number needed to read.",
-            _MARGIN_BOUNDS,
-            ["set"],
-        )
+            r, "holdfast_stripe_margin", "Spare shards of acknowledged writes, beyond the number needed to read.",
+            _MARGIN_BOUNDS, ["set"],
+        )  # fmt: skip
         self._thin_writes = Counters(
-            r,
-            "holdfast_thin_writes",
-            "Writes acknowledged with too few spare shards to lose a node (on a single node: a drive).",
-            ["set"],
-        )
+            r, "holdfast_thin_writes",
+            "Writes acknowledged with too few spare shards to lose a node (on a single node: a drive).", ["set"],
+        )  # fmt: skip
         self._response_times = Gauges(
             r, "holdfast_answer_seconds", "Recent median response time.", ["peer", "class"]
         )
         self._late_after = Gauges(
-            r,
-            "holdfast_late_after_seconds",
-            "Time after which a request is hedged or no longer waited for.",
+            r, "holdfast_late_after_seconds", "Time after which a request is hedged or no longer waited for.",
             ["class"],
-        )
+        )  # fmt: skip
         self._slow = Gauges(r, "holdfast_peer_slow", "1 if the peer is avoided as slow.", ["peer"])
         self._hedges = Counters(
             r, "holdfast_hedges", "Hedged requests.", ["class"], known=["lookup"]

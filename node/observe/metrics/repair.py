@@ -23,21 +23,17 @@ class RepairMetrics:
             r, "holdfast_census_failures", "Repairs after which shards were still missing."
         )
         self._recommitted = Counters(
-            r,
-            "holdfast_recommitted_versions",
-            "Versions below a drive's floor that repair committed again.",
-        )
+            r, "holdfast_recommitted_versions", "Versions below a drive's floor that repair committed again.",
+        )  # fmt: skip
         self._in_doubt = Gauges(r, "holdfast_undecided_writes", "Unresolved in-doubt writes.")
         self._in_doubt_oldest = Gauges(
             r, "holdfast_undecided_oldest_seconds", "Age of the oldest in-doubt write."
         )
         self._resolved = Counters(
-            r,
-            "holdfast_settled_writes",
-            "Resolved in-doubt writes: forward (completed), back (aborted) or superseded.",
-            ["direction"],
+            r, "holdfast_settled_writes",
+            "Resolved in-doubt writes: forward (completed), back (aborted) or superseded.", ["direction"],
             known=("forward", "back", "superseded"),
-        )
+        )  # fmt: skip
         self._resolve_failures = Counters(
             r, "holdfast_settle_failures", "Failed attempts to resolve an in-doubt write."
         )

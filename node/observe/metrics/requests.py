@@ -33,40 +33,29 @@ class RequestMetrics:
             r, "holdfast_requests", "Completed S3 requests.", ["operation", "status"]
         )
         self._seconds = Histograms(
-            r,
-            "holdfast_request_duration_seconds",
-            "Time from the request header to the last byte of the response.",
-            REQUEST_BOUNDS_S,
-            ["operation"],
-        )
+            r, "holdfast_request_duration_seconds", "Time from the request header to the last byte of the response.",
+            REQUEST_BOUNDS_S, ["operation"],
+        )  # fmt: skip
         self.first_byte_seconds = Histograms(
-            r,
-            "holdfast_request_first_byte_seconds",
-            "Time from the request header to the first byte of the response.",
-            REQUEST_BOUNDS_S,
-            ["operation"],
-        )
+            r, "holdfast_request_first_byte_seconds", "Time from the request header to the first byte of the response.",
+            REQUEST_BOUNDS_S, ["operation"],
+        )  # fmt: skip
         self.received_bytes = Counters(r, "holdfast_received_bytes", "Bytes of S3 request bodies.")
         self.sent_bytes = Counters(r, "holdfast_sent_bytes", "Bytes of S3 response bodies.")
         self._in_flight = Gauges(
             r, "holdfast_requests_in_flight", "S3 requests in progress.", ["operation"]
         )
         self._admitted = Gauges(
-            r,
-            "holdfast_admission_requests",
-            "S3 requests that hold a permit (running) or are queued for one (waiting).",
-            ["class", "state"],
-        )
+            r, "holdfast_admission_requests",
+            "S3 requests that hold a permit (running) or are queued for one (waiting).", ["class", "state"],
+        )  # fmt: skip
         for traffic in S3_CLASSES:
             for state in ("running", "waiting"):
                 self._admitted.cell(traffic, state)
         self._refused = Counters(
-            r,
-            "holdfast_admission_refused",
-            "S3 requests rejected with 503 SlowDown because their class was at its limit.",
-            ["class"],
-            known=S3_CLASSES,
-        )
+            r, "holdfast_admission_refused",
+            "S3 requests rejected with 503 SlowDown because their class was at its limit.", ["class"], known=S3_CLASSES,
+        )  # fmt: skip
         self._shed = Counters(
             r, "holdfast_shed", "Work rejected because of a limit.", ["what"], known=["s3"]
         )
