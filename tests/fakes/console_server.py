@@ -288,7 +288,7 @@ class FakeMigrations:
     async def pause(self, bucket: str, paused: bool, *, deadline: float) -> models.Migration:
         return self._move("pause" if paused else "resume", bucket)
 
-    async def ask(
+    async def request(
         self, scope: Any, caller: Any, bucket: str, task: str, wanted: Any, *, deadline: float
     ) -> models.Migration:
         return self._move(task, bucket)
