@@ -1,4 +1,4 @@
-"""A node of its own for each module; see tests/conformance/one_node.py."""
+"""Gives each test module its own server."""
 
 from __future__ import annotations
 
@@ -23,5 +23,4 @@ def s3(node: OneNode) -> Any:
 
 @pytest.fixture
 def bucket(node: OneNode) -> str:
-    """A new one, empty."""
     return node.bucket()

@@ -16,11 +16,11 @@ from iam.model import Directory
 from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.s3_server import S3TestServer, client_of, listening
 
-MASTER_KEY = "main"  # that clients may name for SSE-KMS
+MASTER_KEY = "main"  # the master key for SSE-KMS
 
 
 class OneNode:
-    """`owner` and `other` are S3 clients of two accounts. `nobody` sends unsigned requests."""
+    """`owner` and `other` are S3 clients of two accounts. `anonymous` sends unsigned requests."""
 
     def __init__(self, server: S3TestServer) -> None:
         self.server = server
@@ -35,7 +35,7 @@ class OneNode:
         self.nobody: Any = client_of(server, signature_version=UNSIGNED)
 
     def _account(self, name: str) -> tuple[str, str]:
-        """(access key, secret)"""
+        """Creates an account and returns its access key and secret."""
         making = self.server.identity.changes.create_account(name, deadline=self.server.deadline())
         account = self.server.in_loop(making)
         self.account_ids[name] = account.id
@@ -43,7 +43,7 @@ class OneNode:
         return key.id, key.secret
 
     def user(self, account: str) -> Any:
-        """The client of a new user of the account, whose own policies let it do everything."""
+        """Creates an administrator user in the account and returns its client."""
         identity, name = self.server.identity, f"user-{next(self._numbers)}"
         key = identity.changes.new_key()
 
@@ -61,11 +61,11 @@ class OneNode:
         return client_of(self.server, *self.keys[account], **config)
 
     def new_name(self) -> str:
-        """Of a bucket that nobody made yet."""
+        """Returns an unused bucket name."""
         return f"bucket-{next(self._numbers)}"
 
     def bucket(self, keys: Iterable[str] = (), **settings: Any) -> str:
-        """A new bucket of the owner's, with an object of each key that holds its own name."""
+        """Creates a bucket of `owner`. Each object's content is its key."""
         name = self.new_name()
         self.owner.create_bucket(Bucket=name, **settings)
         for key in keys:
@@ -73,18 +73,18 @@ class OneNode:
         return name
 
     def bucket_with_lists(self, acl: str = "private", **settings: Any) -> str:
-        """One whose access control lists are in force, which has to be asked for."""
+        """Creates a bucket with ACLs enabled."""
         return self.bucket(ACL=acl, ObjectOwnership="ObjectWriter", **settings)
 
     def filled(self, *keys: str) -> str:
-        """As `bucket`, for tests that only read: the same keys, the same bucket."""
+        """Returns a shared bucket with these keys, for tests that only read."""
         if keys not in self._filled:
             self._filled[keys] = self.bucket(keys)
         return self._filled[keys]
 
 
 def refused(call: Callable[..., Any], **arguments: Any) -> tuple[int, str]:
-    """(status, code) of the error that the call ends in."""
+    """Returns the status and error code of a call that must fail."""
     with pytest.raises(ClientError) as caught:
         call(**arguments)
     answer = caught.value.response

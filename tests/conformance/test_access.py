@@ -1,4 +1,4 @@
-"""Access control lists, where they are in force: what they say, and who may do what by them."""
+"""Bucket and object ACLs, and presigned URLs."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ PERMISSIONS = ["READ", "WRITE", "READ_ACP", "WRITE_ACP", "FULL_CONTROL"]
 
 @pytest.fixture(scope="module")
 def ids(node: OneNode) -> dict[str, str]:
-    """Canonical ids by name."""
+    """Canonical user IDs by account name."""
     clients = {"owner": node.owner, "other": node.other}
     return {name: client.list_buckets()["Owner"]["ID"] for name, client in clients.items()}
 
 
 def granted(answer: Json) -> set[tuple[str, str]]:
-    """(permission, display name or URI)"""
+    """Returns the grants as (permission, display name or URI)."""
     found = [(g["Permission"], g["Grantee"]) for g in answer["Grants"]]
     assert all(("URI" in who) is (who["Type"] == "Group") for _, who in found)
     return {(permission, who.get("URI") or who["DisplayName"]) for permission, who in found}
@@ -51,7 +51,7 @@ def allowed(call: Callable[..., Any], **arguments: Any) -> bool:
 
 
 @pytest.mark.parametrize("canned", CANNED)
-def test_canned_lists(node: OneNode, canned: str) -> None:
+def test_canned_acls(node: OneNode, canned: str) -> None:
     s3, mine = node.owner, {("FULL_CONTROL", "owner")}
     bucket = node.bucket_with_lists(canned)
     name = {"Bucket": bucket, "Key": "k"}
@@ -69,7 +69,7 @@ def test_canned_lists(node: OneNode, canned: str) -> None:
     assert granted(s3.get_object_acl(**name)) == mine
 
 
-def test_lists_for_the_owner_of_the_bucket(node: OneNode) -> None:
+def test_bucket_owner_canned_acls(node: OneNode) -> None:
     name = {"Bucket": node.bucket_with_lists("public-read-write"), "Key": "k"}
     for canned, permission in (
         ("bucket-owner-read", "READ"),
@@ -81,7 +81,7 @@ def test_lists_for_the_owner_of_the_bucket(node: OneNode) -> None:
 
 
 @pytest.mark.parametrize("permission", PERMISSIONS)
-def test_grants_of_an_object(node: OneNode, ids: dict[str, str], permission: str) -> None:
+def test_object_grants(node: OneNode, ids: dict[str, str], permission: str) -> None:
     s3, name = node.owner, {"Bucket": node.bucket_with_lists(), "Key": "k"}
     s3.put_object(**name, ContentType="a/b")
     before = s3.head_object(**name)
@@ -94,14 +94,14 @@ def test_grants_of_an_object(node: OneNode, ids: dict[str, str], permission: str
     s3.put_object_acl(**name, AccessControlPolicy=policy)
     after = s3.head_object(**name)
     assert (after["ETag"], after["ContentType"]) == (before["ETag"], "a/b")
-    if permission == "FULL_CONTROL":  # who may change the list does not own the object
+    if permission == "FULL_CONTROL":  # changing the ACL does not transfer ownership
         policy["Grants"][0]["Permission"] = "READ_ACP"
         node.other.put_object_acl(**name, AccessControlPolicy=policy)
         assert node.other.get_object_acl(**name)["Owner"]["ID"] == ids["owner"]
 
 
 @pytest.mark.parametrize("permission", PERMISSIONS)
-def test_grants_of_a_bucket(node: OneNode, ids: dict[str, str], permission: str) -> None:
+def test_bucket_grants(node: OneNode, ids: dict[str, str], permission: str) -> None:
     s3, other, name = node.owner, node.other, {"Bucket": node.bucket_with_lists()}
     found = s3.get_bucket_acl(**name)
     to_other = {"Grantee": {"Type": "CanonicalUser", "ID": ids["other"]}, "Permission": permission}
@@ -119,7 +119,7 @@ def test_grants_of_a_bucket(node: OneNode, ids: dict[str, str], permission: str)
     assert s3.get_bucket_acl(**name)["Owner"]["ID"] == ids["owner"]
 
 
-def test_grants_by_headers(node: OneNode, ids: dict[str, str]) -> None:
+def test_grant_headers(node: OneNode, ids: dict[str, str]) -> None:
     names = ("GrantRead", "GrantWrite", "GrantReadACP", "GrantWriteACP", "GrantFullControl")
     grants = dict.fromkeys(names, f"id={ids['other']}")
     name = {"Bucket": node.new_name()}
@@ -128,7 +128,7 @@ def test_grants_by_headers(node: OneNode, ids: dict[str, str]) -> None:
     assert granted(node.owner.get_bucket_acl(**name)) == expected
     node.other.put_object(**name, Key="theirs", Body=b"x")
     node.other.put_bucket_acl(**name, ACL="public-read-write")
-    s3 = node.client("owner")  # whose botocore knows no right to write an object
+    s3 = node.client("owner")  # botocore has no GrantWrite for objects, so add the header
     s3.meta.events.register(
         "before-sign.s3.PutObject",
         lambda request, **_: request.headers.add_header("x-amz-grant-write", f"id={ids['other']}"),
@@ -138,7 +138,7 @@ def test_grants_by_headers(node: OneNode, ids: dict[str, str]) -> None:
     assert granted(s3.get_object_acl(**name, Key="k")) == expected
 
 
-def test_grants_to_all_and_to_nobody(node: OneNode, ids: dict[str, str]) -> None:
+def test_group_empty_and_unknown_grantees(node: OneNode, ids: dict[str, str]) -> None:
     s3, name = node.owner, {"Bucket": node.bucket_with_lists()}
     owner = s3.get_bucket_acl(**name)["Owner"]
     for who, code in (
@@ -155,13 +155,15 @@ def test_grants_to_all_and_to_nobody(node: OneNode, ids: dict[str, str]) -> None
     assert granted(s3.get_bucket_acl(**name)) == {("READ", EVERYBODY)}
     s3.put_bucket_acl(**name, AccessControlPolicy={"Owner": owner, "Grants": []})
     assert s3.get_bucket_acl(**name)["Grants"] == []
-    s3.put_bucket_acl(**name, ACL="private")  # which the owner always may
+    s3.put_bucket_acl(**name, ACL="private")  # the owner can always change the ACL
 
 
 @pytest.mark.parametrize("of_object", ["private", "public-read", "public-read-write"])
 @pytest.mark.parametrize("of_bucket", ["private", "public-read", "public-read-write"])
-def test_what_another_may(node: OneNode, of_bucket: str, of_object: str) -> None:
-    """To write is a right of the bucket, to read one of the object."""
+def test_acls_control_access_of_other_accounts(
+    node: OneNode, of_bucket: str, of_object: str
+) -> None:
+    """The bucket's ACL controls writes, and the object's ACL controls reads."""
     other, name = node.other, {"Bucket": node.bucket_with_lists(of_bucket)}
     node.owner.put_object(**name, Key="listed", Body=b"1", ACL=of_object)
     node.owner.put_object(**name, Key="plain", Body=b"2")
@@ -174,7 +176,7 @@ def test_what_another_may(node: OneNode, of_bucket: str, of_object: str) -> None
         assert written is (of_bucket == "public-read-write")
 
 
-def test_what_nobody_may(node: OneNode) -> None:
+def test_acls_control_anonymous_access(node: OneNode) -> None:
     s3, nobody = node.owner, node.nobody
     for of_bucket, of_object in (("private", "public-read"), ("public-read", "private")):
         name = {"Bucket": node.bucket_with_lists(of_bucket), "Key": "k"}
@@ -192,8 +194,8 @@ def test_what_nobody_may(node: OneNode) -> None:
     nobody.put_object(Bucket=node.bucket_with_lists("public-read-write"), Key="k", Body=b"x")
 
 
-def test_signed_links(node: OneNode) -> None:
-    """One that is out of date opens nothing, not even what everybody may read."""
+def test_presigned_url_expiry(node: OneNode) -> None:
+    """An expired URL is denied even for a public object."""
     name = {"Bucket": node.bucket_with_lists("public-read-write"), "Key": "k"}
     node.owner.put_object(**name, Body=b"x", ACL="public-read")
     host = node.url.removeprefix("http://")
@@ -214,16 +216,16 @@ def test_signed_links(node: OneNode) -> None:
             assert status(method, **{"X-Amz-Expires": seconds}) == 400
 
 
-def test_signed_links_with_a_list(node: OneNode) -> None:
+def test_presigned_url_with_acl(node: OneNode) -> None:
     s3, name = node.client("owner", signature_version="s3v4"), {"Bucket": node.bucket(), "Key": "k"}
     link = s3.generate_presigned_url("put_object", {**name, "ACL": "private"})
     assert httpx.put(link, content=b"x", headers={"x-amz-acl": "private"}).status_code == 200
     link = s3.generate_presigned_url("get_object", name)
     assert httpx.get(link).content == b"x"
-    assert httpx.options(link).status_code == 400  # a preflight comes from somewhere
+    assert httpx.options(link).status_code == 400  # a preflight request needs an Origin
 
 
-def test_a_new_list_makes_no_new_object(node: OneNode) -> None:
+def test_changing_acl_creates_no_version(node: OneNode) -> None:
     s3, name = node.owner, {"Bucket": node.bucket_with_lists()}
     on = {"Status": "Enabled"}
     s3.put_bucket_versioning(**name, VersioningConfiguration=on)
@@ -234,7 +236,7 @@ def test_a_new_list_makes_no_new_object(node: OneNode) -> None:
     assert s3.list_objects(**name)["Contents"][0]["LastModified"] == before[0]["LastModified"]
 
 
-def test_many_lists_at_once(node: OneNode) -> None:
+def test_concurrent_acl_updates_succeed(node: OneNode) -> None:
     bucket = node.bucket_with_lists()
     with ThreadPoolExecutor(25) as pool:
         changes = [

@@ -1,4 +1,4 @@
-"""Access logs of buckets, as far as the suite asks for what AWS has, too."""
+"""Server access logging: the ceph/s3-tests case that also applies to AWS."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import json
 from typing import Any
 
 
-def test_a_log_is_switched_on_and_off(s3: Any, bucket: str) -> None:
-    """Its target has the policy that AWS wants of it."""
+def test_enable_and_disable_logging(s3: Any, bucket: str) -> None:
+    """The target bucket has the policy that AWS requires."""
     target = f"{bucket}-log"
     s3.create_bucket(Bucket=target)
     statement = {

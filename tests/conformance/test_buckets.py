@@ -1,4 +1,4 @@
-"""Buckets: their names, their making and their end, and who is told of them."""
+"""Bucket names, creation, deletion and listing."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.fakes.s3_server import client_of
 @pytest.mark.parametrize(
     "name", ["a1a", "0a0", "aaa.111", "aaa-111", *("a" * length for length in (3, 60, 61, 62, 63))]
 )
-def test_names_that_are_taken(s3: Any, name: str) -> None:
+def test_valid_bucket_names(s3: Any, name: str) -> None:
     s3.create_bucket(Bucket=name)
     assert "Contents" not in s3.list_objects(Bucket=name)
     assert s3.head_bucket(Bucket=name)["ResponseMetadata"]["HTTPStatusCode"] == 200
@@ -29,14 +29,14 @@ def test_names_that_are_taken(s3: Any, name: str) -> None:
         *("_abc", "a_bc", "abc-", "a..b", "a.-b", "a-.b", "192.168.5.123", "al!pha"),
     ],
 )
-def test_names_that_are_refused(node: OneNode, name: str) -> None:
-    """Past the checks that botocore makes itself."""
+def test_invalid_bucket_names(node: OneNode, name: str) -> None:
+    """Disables botocore's own name validation."""
     s3 = node.client("owner")
     s3.meta.events.unregister("before-parameter-build.s3", validate_bucket_name)
     assert refused(s3.create_bucket, Bucket=name) == (400, "InvalidBucketName")
 
 
-def test_a_bucket_without_a_name(node: OneNode) -> None:
+def test_put_without_bucket_name_is_rejected(node: OneNode) -> None:
     connection = http.client.HTTPConnection("127.0.0.1", node.server.port, timeout=10)
     connection.request("PUT", "/")
     answer = connection.getresponse()
@@ -44,7 +44,7 @@ def test_a_bucket_without_a_name(node: OneNode) -> None:
     connection.close()
 
 
-def test_made_and_deleted(node: OneNode, s3: Any) -> None:
+def test_create_and_delete_bucket(node: OneNode, s3: Any) -> None:
     name = {"Bucket": node.new_name()}
     missing = (404, "NoSuchBucket")
     assert refused(s3.delete_bucket, **name) == missing
@@ -58,7 +58,7 @@ def test_made_and_deleted(node: OneNode, s3: Any) -> None:
     assert refused(s3.delete_bucket, **name) == missing
 
 
-def test_made_with_tags(node: OneNode, s3: Any) -> None:
+def test_create_bucket_with_tags(node: OneNode, s3: Any) -> None:
     name, tags = {"Bucket": node.new_name()}, [{"Key": "a", "Value": "<1>"}]
     s3.create_bucket(**name, CreateBucketConfiguration={"Tags": tags})
     assert s3.get_bucket_tagging(**name)["TagSet"] == tags
@@ -66,15 +66,16 @@ def test_made_with_tags(node: OneNode, s3: Any) -> None:
     assert refused(s3.create_bucket, **wrong) == (400, "InvalidTag")
 
 
-def test_made_again(node: OneNode, s3: Any) -> None:
-    """The owner finds his bucket as it was; nobody else gets it."""
+def test_recreating_bucket_is_a_no_op_for_owner_and_conflict_for_others(
+    node: OneNode, s3: Any
+) -> None:
     name = {"Bucket": node.bucket(["k"])}
     s3.create_bucket(**name)
     assert s3.list_objects_v2(**name)["KeyCount"] == 1
     assert refused(node.other.create_bucket, **name) == (409, "BucketAlreadyExists")
 
 
-def test_who_sees_which_buckets(node: OneNode, s3: Any) -> None:
+def test_list_buckets_shows_only_own_buckets(node: OneNode, s3: Any) -> None:
     mine = {node.bucket() for _ in range(3)}
     shown = s3.list_buckets()["Buckets"]
     assert mine <= {one["Name"] for one in shown}
@@ -87,8 +88,7 @@ def test_who_sees_which_buckets(node: OneNode, s3: Any) -> None:
     assert refused(wrong.list_buckets) == (403, "SignatureDoesNotMatch")
 
 
-def test_buckets_page_by_page(node: OneNode) -> None:
-    """Those of an account that has no others."""
+def test_list_buckets_pagination(node: OneNode) -> None:
     client, names = node.other, sorted(node.new_name() for _ in range(2))
     shown = client.list_buckets(MaxBuckets=1)
     assert (shown["Buckets"], "ContinuationToken" in shown) == ([], False)
@@ -100,13 +100,13 @@ def test_buckets_page_by_page(node: OneNode) -> None:
     assert "ContinuationToken" not in second
 
 
-def test_the_owner_that_is_expected(node: OneNode) -> None:
+def test_expected_bucket_owner(node: OneNode) -> None:
     name = {"Bucket": node.bucket_with_lists("public-read-write"), "ExpectedBucketOwner": "1" * 12}
     assert refused(node.nobody.list_objects, **name) == (403, "AccessDenied")
     assert refused(node.nobody.put_object, **name, Key="k", Body=b"x") == (403, "AccessDenied")
 
 
-def test_the_owner_that_is_expected_of_a_source(node: OneNode, s3: Any) -> None:
+def test_expected_source_bucket_owner(node: OneNode, s3: Any) -> None:
     name = {"Bucket": node.bucket(["k"])}
     copy = {**name, "Key": "copy", "CopySource": {**name, "Key": "k"}}
     part = {

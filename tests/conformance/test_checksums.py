@@ -1,4 +1,4 @@
-"""Checksums that come with what is stored, and what is told of an object without its bytes."""
+"""Object checksums and GetObjectAttributes."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def summed(algorithm: str, data: bytes) -> str:
 
 
 @pytest.mark.parametrize("algorithm", SUMS)
-def test_checksums_of_whole_objects(s3: Any, bucket: str, algorithm: str) -> None:
+def test_put_object_checksums(s3: Any, bucket: str, algorithm: str) -> None:
     data, told = noise(1024), f"Checksum{algorithm}"
     right, name = summed(algorithm, data), {"Bucket": bucket, "Key": "k", "Body": data}
     name["ChecksumAlgorithm"] = algorithm
@@ -64,7 +64,7 @@ def test_checksums_of_whole_objects(s3: Any, bucket: str, algorithm: str) -> Non
         ("CRC64NVME", "FULL_OBJECT"),
     ],
 )
-def test_checksums_of_parts(s3: Any, bucket: str, algorithm: str, kind: str) -> None:
+def test_multipart_checksums(s3: Any, bucket: str, algorithm: str, kind: str) -> None:
     told, name = f"Checksum{algorithm}", {"Bucket": bucket, "Key": "k"}
     parts = [noise(PART, 1), noise(PART, 2), noise(MIB, 3)]
     upload = Upload(s3, bucket, ChecksumAlgorithm=algorithm, ChecksumType=kind)
@@ -97,17 +97,17 @@ def test_checksums_of_parts(s3: Any, bucket: str, algorithm: str, kind: str) -> 
 
 
 def unsummed(node: OneNode) -> Any:
-    """A client that sends no checksums by itself."""
+    """Returns a client that sends checksums only where they are required."""
     return node.client("owner", request_checksum_calculation="when_required")
 
 
 def kept(s3: Any, bucket: str, key: str = "k") -> Json:
-    """The checksums that an object has, and their kind."""
+    """Returns the object's stored checksums and their type."""
     seen = s3.head_object(Bucket=bucket, Key=key, ChecksumMode="ENABLED")
     return {name: value for name, value in seen.items() if name.startswith("Checksum")}
 
 
-def test_objects_that_come_without_a_checksum(node: OneNode, s3: Any, bucket: str) -> None:
+def test_default_checksum_is_crc64nvme(node: OneNode, s3: Any, bucket: str) -> None:
     plain, parts = unsummed(node), [noise(PART, 1), noise(100, 2)]
     name = {"Bucket": bucket, "Key": "k"}
     for data in (b"123456789", b"", noise(3 * MIB)):
@@ -116,14 +116,14 @@ def test_objects_that_come_without_a_checksum(node: OneNode, s3: Any, bucket: st
         assert {n: answer[n] for n in told} == kept(s3, bucket) == told
         assert s3.get_object(**name)["Body"].read() == data
     told = {"ChecksumCRC64NVME": summed("CRC64NVME", b"".join(parts)), "ChecksumType": WHOLE}
-    for client in (plain, s3):  # which sends a CRC32 with each part
+    for client in (plain, s3):  # the default client sends a CRC32 with each part
         done = in_parts(client, bucket, "parts", *parts)
         assert {n: done[n] for n in told} == kept(s3, bucket, "parts") == told
 
 
 @pytest.mark.parametrize("algorithm", SUMS)
 def test_checksums_of_copies(node: OneNode, s3: Any, bucket: str, algorithm: str) -> None:
-    """The one asked for, else of the kind that the source has; always of the whole."""
+    """A copy gets a full-object checksum with the requested algorithm, or else the source's."""
     data = [noise(PART, 1), noise(100, 2)]
     for number, part in enumerate(data):
         s3.put_object(Bucket=bucket, Key=f"{number}", Body=part)
@@ -143,7 +143,9 @@ def test_checksums_of_copies(node: OneNode, s3: Any, bucket: str, algorithm: str
     assert kept(s3, bucket) == whole
 
 
-def test_an_upload_keeps_to_what_it_was_made_with(node: OneNode, s3: Any, bucket: str) -> None:
+def test_multipart_upload_enforces_its_checksum_algorithm(
+    node: OneNode, s3: Any, bucket: str
+) -> None:
     plain, data = unsummed(node), noise(100)
     upload = Upload(plain, bucket, ChecksumAlgorithm="SHA256")
     wrong = {"PartNumber": 1, "Body": data, "ChecksumAlgorithm": "CRC32"}
@@ -168,8 +170,8 @@ def test_an_upload_keeps_to_what_it_was_made_with(node: OneNode, s3: Any, bucket
         assert begun == (400, "InvalidRequest")
 
 
-def test_a_checksum_of_the_whole_that_the_upload_was_not_made_for(s3: Any, bucket: str) -> None:
-    """It is checked by those that clients send with each part."""
+def test_full_object_checksum_given_only_at_completion(s3: Any, bucket: str) -> None:
+    """The server verifies it against the checksums that the client sent with the parts."""
     upload = Upload(s3, bucket)
     parts = [noise(PART), noise(100, 2)]
     for number, data in enumerate(parts, 1):
@@ -187,7 +189,7 @@ CUSTOMER_KEY: Json = {
 }
 
 
-def test_attributes_of_whole_objects(s3: Any, bucket: str) -> None:
+def test_attributes_of_single_part_objects(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     for said in ({}, CUSTOMER_KEY):
         etag = s3.put_object(**name, Body=b"foo", **said)["ETag"].strip('"')
@@ -210,7 +212,7 @@ def test_attributes_of_versions(s3: Any, bucket: str) -> None:
     assert "DeleteMarker" not in found
 
 
-def test_attributes_of_parts_in_pages(s3: Any, bucket: str) -> None:
+def test_attributes_paginate_parts(s3: Any, bucket: str) -> None:
     sizes = [PART, PART, PART, MIB]
     in_parts(s3, bucket, "k", *[bytes(size) for size in sizes], ChecksumAlgorithm="SHA256")
     for asked, numbers, more in (
@@ -228,7 +230,7 @@ def test_attributes_of_parts_in_pages(s3: Any, bucket: str) -> None:
         assert {name: parts[name] for name in asked} == asked
 
 
-def test_attributes_of_a_single_part(s3: Any, bucket: str) -> None:
+def test_attributes_of_multipart_object_with_one_part(s3: Any, bucket: str) -> None:
     etag = in_parts(s3, bucket, "k", b"1")["ETag"].strip('"')
     found = s3.get_object_attributes(Bucket=bucket, Key="k", ObjectAttributes=ALL)
     assert (found["ETag"], found["ObjectParts"]["TotalPartsCount"]) == (etag, 1)

@@ -1,4 +1,4 @@
-"""Writes and copies that only happen if what is there is as the client thinks."""
+"""Conditional writes, copies and deletes."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def write(request: pytest.FixtureRequest, s3: Any, bucket: str) -> Write:
 
 
 @pytest.mark.parametrize("versioned", [False, True])
-def test_writes(s3: Any, bucket: str, write: Write, versioned: bool) -> None:
+def test_conditional_writes(s3: Any, bucket: str, write: Write, versioned: bool) -> None:
     if versioned:
         s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     for tag in ("*", "badetag"):
@@ -47,7 +47,7 @@ def test_writes(s3: Any, bucket: str, write: Write, versioned: bool) -> None:
     write(b"3", IfNoneMatch="*")
 
 
-def test_another_etag_than_one(s3: Any, bucket: str, write: Write) -> None:
+def test_if_none_match_with_etag(s3: Any, bucket: str, write: Write) -> None:
     etag = write(b"1")["ETag"]
     for same in (etag, etag.strip('"')):
         assert refused(write, IfNoneMatch=same) == DIFFERENT
@@ -66,7 +66,7 @@ def test_another_etag_than_one(s3: Any, bucket: str, write: Write) -> None:
         ("CopySourceIfNoneMatch", "ABCORZ", True),
     ],
 )
-def test_copies(s3: Any, bucket: str, said: str, tag: str, copied: bool) -> None:
+def test_copy_source_conditions(s3: Any, bucket: str, said: str, tag: str, copied: bool) -> None:
     etag = s3.put_object(Bucket=bucket, Key="k", Body=b"content")["ETag"]
     asked = {"Bucket": bucket, "Key": "copy", "CopySource": f"{bucket}/k", said: tag or etag}
     if copied:
@@ -77,8 +77,8 @@ def test_copies(s3: Any, bucket: str, said: str, tag: str, copied: bool) -> None
 
 
 @pytest.mark.parametrize("versioned", [False, True])
-def test_deletes(s3: Any, bucket: str, versioned: bool) -> None:
-    """As AWS has them since 2025; the suite still marks them as its own."""
+def test_conditional_deletes(s3: Any, bucket: str, versioned: bool) -> None:
+    """AWS supports these since 2025, although ceph/s3-tests still marks them as an extension."""
     if versioned:
         s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     name = {"Bucket": bucket, "Key": "k"}
@@ -92,7 +92,7 @@ def test_deletes(s3: Any, bucket: str, versioned: bool) -> None:
     assert refused(s3.get_object, **name) == GONE
 
 
-def test_deletes_of_a_version(s3: Any, bucket: str) -> None:
+def test_conditional_delete_of_version(s3: Any, bucket: str) -> None:
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     put = s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     s3.put_object(Bucket=bucket, Key="k", Body=b"newer")

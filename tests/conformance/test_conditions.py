@@ -1,4 +1,4 @@
-"""Reads that depend on what is there; for writes see test_conditional_writes.py."""
+"""Conditional reads."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def there(node: OneNode) -> dict[str, Any]:
         ({"IfUnmodifiedSince": FAR_OFF}, None),
     ],
 )
-def test_reads(
+def test_conditional_get(
     s3: Any, there: dict[str, Any], condition: dict[str, str], error: tuple[int, str] | None
 ) -> None:
     head = s3.head_object(**there)

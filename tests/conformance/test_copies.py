@@ -1,4 +1,4 @@
-"""Copies of objects: within a bucket, between buckets, of versions, and piece by piece."""
+"""CopyObject and UploadPartCopy."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def source(bucket: str, key: str = "k", **version: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("size", [0, 3, MIB, 16 * MIB])
-def test_what_a_copy_keeps(s3: Any, bucket: str, size: int) -> None:
+def test_copy_keeps_or_replaces_metadata(s3: Any, bucket: str, size: int) -> None:
     kept = {"ContentType": "text/x", "Metadata": {"a": "1", "b": "2"}}
     s3.put_object(Bucket=bucket, Key="k", Body=bytes(size), **kept)
     s3.copy_object(Bucket=bucket, Key="copy", **source(bucket))
@@ -32,8 +32,7 @@ def test_what_a_copy_keeps(s3: Any, bucket: str, size: int) -> None:
         assert {name: got[name] for name in expected} == expected
 
 
-def test_onto_itself(s3: Any, bucket: str) -> None:
-    """Only where something changes."""
+def test_copy_onto_itself_requires_a_change(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"x")
     assert refused(s3.copy_object, **name, **source(bucket)) == (400, "InvalidRequest")
@@ -45,8 +44,10 @@ def test_onto_itself(s3: Any, bucket: str) -> None:
 @pytest.mark.parametrize(
     "change", [{"ServerSideEncryption": "AES256"}, {"StorageClass": "STANDARD"}], ids=str
 )
-def test_onto_itself_to_be_kept_otherwise(s3: Any, bucket: str, change: dict[str, str]) -> None:
-    """So `aws s3 cp --recursive --sse` encrypts what is there."""
+def test_copy_onto_itself_changes_encryption_or_storage_class(
+    s3: Any, bucket: str, change: dict[str, str]
+) -> None:
+    """`aws s3 cp --recursive --sse` encrypts existing objects this way."""
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"x", Metadata={"a": "b"}, Tagging="c=d")
     s3.copy_object(**name, **source(bucket), **change)
@@ -55,14 +56,14 @@ def test_onto_itself_to_be_kept_otherwise(s3: Any, bucket: str, change: dict[str
     assert got.get("ServerSideEncryption") == change.get("ServerSideEncryption")
 
 
-def test_from_where_nothing_is(node: OneNode, s3: Any, bucket: str) -> None:
+def test_copy_from_missing_source(node: OneNode, s3: Any, bucket: str) -> None:
     to = {"Bucket": bucket, "Key": "copy"}
     assert refused(s3.copy_object, **to, **source(bucket)) == (404, "NoSuchKey")
     assert refused(s3.copy_object, **to, **source(node.new_name())) == (404, "NoSuchBucket")
 
 
-def test_of_what_belongs_to_another(node: OneNode) -> None:
-    """The reader needs a grant of the object, and one of the bucket he writes to."""
+def test_cross_account_copy(node: OneNode) -> None:
+    """The caller needs read access to the source object and write access to the destination bucket."""
     s3, other = node.owner, node.other
     bucket, elsewhere = node.bucket_with_lists(), node.new_name()
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
@@ -77,7 +78,7 @@ def test_of_what_belongs_to_another(node: OneNode) -> None:
     other.copy_object(Bucket=bucket, Key="copy", **source(bucket))
 
 
-def test_tags_are_copied_by_who_may_read_and_set_them(node: OneNode) -> None:
+def test_copying_tags_requires_tagging_permissions(node: OneNode) -> None:
     s3, other, bucket, elsewhere = node.owner, node.other, node.bucket(), node.new_name()
     s3.put_object(Bucket=bucket, Key="k", Body=b"x", Tagging="a=b")
     other.create_bucket(Bucket=elsewhere)
@@ -91,7 +92,7 @@ def test_tags_are_copied_by_who_may_read_and_set_them(node: OneNode) -> None:
     assert tags == [{"Key": "a", "Value": "b"}]
 
 
-def test_the_version_that_was_copied_is_named(s3: Any, bucket: str) -> None:
+def test_copy_reports_source_version(s3: Any, bucket: str) -> None:
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=ON)
     first = s3.put_object(Bucket=bucket, Key="k", Body=b"1")["VersionId"]
     to = {"Bucket": bucket, "Key": "copy"}
@@ -101,8 +102,8 @@ def test_the_version_that_was_copied_is_named(s3: Any, bucket: str) -> None:
     assert part["CopySourceVersionId"] == first
 
 
-def test_where_a_website_leads_is_not_copied(s3: Any, bucket: str) -> None:
-    """But may be said anew, also of the object itself."""
+def test_website_redirect_is_not_copied(s3: Any, bucket: str) -> None:
+    """The request can set a new one, even when it copies an object onto itself."""
     s3.put_object(Bucket=bucket, Key="k", WebsiteRedirectLocation="/a", Metadata={"a": "b"})
     s3.copy_object(Bucket=bucket, Key="copy", **source(bucket))
     assert "WebsiteRedirectLocation" not in s3.head_object(Bucket=bucket, Key="copy")
@@ -111,7 +112,7 @@ def test_where_a_website_leads_is_not_copied(s3: Any, bucket: str) -> None:
     assert (found["WebsiteRedirectLocation"], found["Metadata"]) == ("/c", {"a": "b"})
 
 
-def test_with_a_list(node: OneNode) -> None:
+def test_copy_with_acl(node: OneNode) -> None:
     s3, bucket = node.owner, node.bucket_with_lists()
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     s3.copy_object(Bucket=bucket, Key="copy", **source(bucket), ACL="public-read")
@@ -122,8 +123,8 @@ def test_with_a_list(node: OneNode) -> None:
 
 
 @pytest.mark.parametrize("parts", [0, 2])
-def test_of_versions(node: OneNode, parts: int) -> None:
-    """Between buckets with and without versions, of an object of one piece or uploaded in parts."""
+def test_copy_of_versions(node: OneNode, parts: int) -> None:
+    """Copies between versioned and unversioned buckets, from single-part and multipart objects."""
     s3, versioned, also, plain = node.owner, node.bucket(), node.bucket(), node.bucket()
     for name in (versioned, also):
         s3.put_bucket_versioning(Bucket=name, VersioningConfiguration=ON)
@@ -158,8 +159,7 @@ def test_of_versions(node: OneNode, parts: int) -> None:
         version = {"VersionId": got["VersionId"]} if "VersionId" in got else {}
 
 
-def test_of_a_delete_marker(s3: Any, bucket: str) -> None:
-    """Named by its id it is a mistake; as the current version it is as good as nothing."""
+def test_copy_of_delete_marker_is_rejected(s3: Any, bucket: str) -> None:
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=ON)
     marker = s3.delete_object(Bucket=bucket, Key="k")["VersionId"]
     to = {"Bucket": bucket, "Key": "copy"}
@@ -170,7 +170,7 @@ def test_of_a_delete_marker(s3: Any, bucket: str) -> None:
         assert refused(call, **arguments, **named) == (400, "InvalidRequest")
 
 
-def test_piece_by_piece(s3: Any, bucket: str) -> None:
+def test_upload_part_copy_validates_range(s3: Any, bucket: str) -> None:
     s3.put_object(Bucket=bucket, Key="k", Body=b"12345")
     to = {"Bucket": bucket, "Key": "copy"}
     to["UploadId"] = s3.create_multipart_upload(**to)["UploadId"]
@@ -184,11 +184,11 @@ def test_piece_by_piece(s3: Any, bucket: str) -> None:
     part = s3.upload_part_copy(**copy, CopySourceRange="bytes=0-0")["CopyPartResult"]["ETag"]
     parts = {"Parts": [{"PartNumber": 1, "ETag": part}]}
     s3.complete_multipart_upload(**to, MultipartUpload=parts)
-    s3.complete_multipart_upload(**to, MultipartUpload=parts)  # asked again, answered again
+    s3.complete_multipart_upload(**to, MultipartUpload=parts)  # completion is idempotent
     assert s3.get_object(Bucket=bucket, Key="copy")["Body"].read() == b"1"
 
 
-def test_uploads_of_nothing(s3: Any, bucket: str) -> None:
+def test_completing_empty_or_unknown_upload_is_rejected(s3: Any, bucket: str) -> None:
     to = {"Bucket": bucket, "Key": "k"}
     to["UploadId"] = s3.create_multipart_upload(**to)["UploadId"]
     assert refused(s3.complete_multipart_upload, **to) == (400, "MalformedXML")

@@ -1,4 +1,4 @@
-"""Cross-origin requests: which pages of other sites a bucket answers."""
+"""CORS rules, preflight requests and response headers."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def set_rules(s3: Any, bucket: str, *rules: Json) -> None:
     s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": list(rules)})
 
 
-def test_rules_are_kept(s3: Any, bucket: str) -> None:
+def test_cors_rules_round_trip(s3: Any, bucket: str) -> None:
     assert refused(s3.get_bucket_cors, Bucket=bucket) == (404, "NoSuchCORSConfiguration")
     rules = [{"AllowedMethods": ["GET", "PUT"], "AllowedOrigins": ["*.get", "*.put"]}]
     set_rules(s3, bucket, *rules)
@@ -32,7 +32,7 @@ def test_rules_are_kept(s3: Any, bucket: str) -> None:
 
 @pytest.fixture(scope="module")
 def patterns(node: OneNode) -> str:
-    """The URL of a bucket that anybody may list."""
+    """The URL of a publicly listable bucket."""
     bucket = node.bucket_with_lists("public-read")
     origins = (rule("*suffix"), rule("start*end"), rule("prefix*"), rule("*.put", "PUT"))
     set_rules(node.owner, bucket, *origins)
@@ -54,8 +54,8 @@ def patterns(node: OneNode) -> str:
         ("bla.prefix", False),
     ],
 )
-def test_origins(patterns: str, origin: str, fits: bool) -> None:
-    """Another origin is answered as well: it is the browser that keeps the answer from the page."""
+def test_origin_patterns(patterns: str, origin: str, fits: bool) -> None:
+    """A simple request from another origin is served too, because the browser enforces CORS."""
     told = {"origin": origin, "methods": "GET"} if fits else {}
     asks = {"Origin": origin, "Access-Control-Request-Method": "GET"}
     simple = httpx.get(patterns, headers={"Origin": origin})
@@ -84,7 +84,7 @@ def test_origins(patterns: str, origin: str, fits: bool) -> None:
         ("OPTIONS", "", "foo.put", "PUT", 200, "PUT"),
     ],
 )
-def test_methods(
+def test_allowed_methods(
     patterns: str,
     method: str,
     path: str,
@@ -99,7 +99,7 @@ def test_methods(
     assert (answer.status_code, answer.headers.get(ALLOWED + "methods")) == (status, methods)
 
 
-def test_any_origin_and_headers_that_are_not_allowed(node: OneNode, s3: Any) -> None:
+def test_wildcard_origin_and_disallowed_headers(node: OneNode, s3: Any) -> None:
     bucket = node.bucket_with_lists("public-read")
     set_rules(s3, bucket, rule("*", ExposeHeaders=["x-amz-meta-header1"]))
     url = f"{node.url}/{bucket}"
@@ -119,7 +119,7 @@ def test_any_origin_and_headers_that_are_not_allowed(node: OneNode, s3: Any) -> 
         ("put_object", "PUT", {"ACL": "private"}),
     ],
 )
-def test_a_preflight_for_a_signed_url(
+def test_preflight_for_presigned_url(
     node: OneNode, s3: Any, call: str, method: str, more: Json
 ) -> None:
     bucket = node.bucket_with_lists("public-read")

@@ -1,4 +1,4 @@
-"""Encryption by the server: with the client's keys, with the server's, and as a bucket has it."""
+"""Server-side encryption: SSE-C, SSE-S3, SSE-KMS and bucket defaults."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ IDS = ["plain", "managed", "customer", "kms"]
 
 
 def to_read(said: Json) -> Json:
-    """What has to be said again to read what was written so."""
+    """Returns the parameters that a read must repeat."""
     return {name: value for name, value in said.items() if name.startswith("SSECustomer")}
 
 
 def seen(answer: Json, said: Json) -> bool:
-    """Whether the answer tells how the object is encrypted."""
+    """Returns whether the response reports the requested encryption."""
     return all(
         answer.get(name) == value for name, value in said.items() if name != "SSECustomerKey"
     )
@@ -39,7 +39,7 @@ def seen(answer: Json, said: Json) -> bool:
 
 @pytest.mark.parametrize("size", [0, 1, 13, 1024, MIB, 8 * MIB])
 @pytest.mark.parametrize("said", METHODS, ids=IDS)
-def test_what_goes_in_comes_out(s3: Any, bucket: str, size: int, said: Json) -> None:
+def test_encrypted_round_trip(s3: Any, bucket: str, size: int, said: Json) -> None:
     data, name = noise(size), {"Bucket": bucket, "Key": "k"}
     assert seen(s3.put_object(**name, Body=data, **said), said)
     assert seen(s3.head_object(**name, **to_read(said)), said)
@@ -49,7 +49,7 @@ def test_what_goes_in_comes_out(s3: Any, bucket: str, size: int, said: Json) -> 
 
 @pytest.mark.parametrize("size", [PART, PART + 1])
 @pytest.mark.parametrize("said", METHODS, ids=IDS)
-def test_uploads_in_parts(s3: Any, bucket: str, size: int, said: Json) -> None:
+def test_encrypted_multipart_upload(s3: Any, bucket: str, size: int, said: Json) -> None:
     data, again = noise(size + MIB), to_read(said)
     more = {name: value for name, value in said.items() if name not in again}
     upload = Upload(s3, bucket, each=again, Metadata={"foo": "bar"}, ContentType="text/x", **more)
@@ -69,8 +69,8 @@ def test_uploads_in_parts(s3: Any, bucket: str, size: int, said: Json) -> None:
             assert part == data[start : start + step]
 
 
-# ---- keys of the client ------------------------------------------------------------------------------
-def test_the_key_has_to_be_said_again(s3: Any, bucket: str) -> None:
+# ---- SSE-C ----
+def test_sse_c_read_requires_the_key(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"secret", **customer_key())
     for call in (s3.get_object, s3.head_object):
@@ -80,7 +80,7 @@ def test_the_key_has_to_be_said_again(s3: Any, bucket: str) -> None:
 
 
 def with_headers(client: Any, operation: str, **headers: str) -> Any:
-    """`client`, whose next requests of this kind carry these headers, as no checked argument could."""
+    """Adds raw headers to the client's requests of one operation, bypassing botocore's validation."""
 
     def add(params: Json, **_: Any) -> None:
         params["headers"].update({name.replace("_", "-"): value for name, value in headers.items()})
@@ -112,7 +112,9 @@ CUSTOMER = {
         {SSE: "aws:kms", **{f"{SSE}-customer-{name}": value for name, value in CUSTOMER.items()}},
     ],
 )
-def test_contradictions(node: OneNode, bucket: str, headers: dict[str, str]) -> None:
+def test_inconsistent_encryption_headers_are_rejected(
+    node: OneNode, bucket: str, headers: dict[str, str]
+) -> None:
     client = with_headers(node.client("owner"), "PutObject", **headers)
     put = {"Bucket": bucket, "Key": "k", "Body": b"A" * 100}
     assert refused(client.put_object, **put) == (400, "InvalidArgument")
@@ -120,7 +122,7 @@ def test_contradictions(node: OneNode, bucket: str, headers: dict[str, str]) -> 
 
 @pytest.mark.parametrize("operation", ["GetObject", "HeadObject"])
 @pytest.mark.parametrize("method", ["AES256", "aws:kms"])
-def test_a_reader_does_not_choose(
+def test_encryption_header_on_read_is_rejected(
     node: OneNode, s3: Any, bucket: str, operation: str, method: str
 ) -> None:
     s3.put_object(Bucket=bucket, Key="k", Body=b"A" * 100)
@@ -129,7 +131,7 @@ def test_a_reader_does_not_choose(
     assert refused(call, Bucket=bucket, Key="k")[0] == 400
 
 
-def test_an_end_with_another_key(s3: Any, bucket: str) -> None:
+def test_completion_with_wrong_key_is_rejected(s3: Any, bucket: str) -> None:
     upload = Upload(s3, bucket, each=customer_key())
     upload.send(1, b"secret")
     assert refused(upload.complete, **customer_key("x")) == (400, "InvalidRequest")
@@ -139,7 +141,7 @@ def test_an_end_with_another_key(s3: Any, bucket: str) -> None:
     assert refused(plain.complete, **customer_key()) == (400, "InvalidRequest")
 
 
-def test_a_part_with_another_key(s3: Any, bucket: str) -> None:
+def test_part_with_wrong_key_is_rejected(s3: Any, bucket: str) -> None:
     upload = Upload(s3, bucket, each=customer_key())
     for wrong in (PLAIN, customer_key("x"), customer_key(SSECustomerKeyMD5="A" * 22 + "==")):
         part = {**upload.name, "PartNumber": 1, "Body": b"1", **wrong}
@@ -150,7 +152,9 @@ def test_a_part_with_another_key(s3: Any, bucket: str) -> None:
 @pytest.mark.parametrize("size", [1, 1024, MIB, 8 * MIB])
 @pytest.mark.parametrize("before", METHODS, ids=IDS)
 @pytest.mark.parametrize("after", [PLAIN, MANAGED, customer_key("x"), BY_KMS], ids=IDS)
-def test_copies(s3: Any, bucket: str, size: int, before: Json, after: Json) -> None:
+def test_copy_between_encryption_methods(
+    s3: Any, bucket: str, size: int, before: Json, after: Json
+) -> None:
     data = noise(size)
     s3.put_object(Bucket=bucket, Key="k", Body=data, **before)
     source = {f"CopySource{name}": value for name, value in to_read(before).items()}
@@ -162,7 +166,9 @@ def test_copies(s3: Any, bucket: str, size: int, before: Json, after: Json) -> N
 
 @pytest.mark.parametrize("before", METHODS, ids=IDS)
 @pytest.mark.parametrize("after", [PLAIN, MANAGED, customer_key("x"), BY_KMS], ids=IDS)
-def test_copies_into_parts(s3: Any, bucket: str, before: Json, after: Json) -> None:
+def test_part_copy_between_encryption_methods(
+    s3: Any, bucket: str, before: Json, after: Json
+) -> None:
     data, again = noise(PART), to_read(after)
     s3.put_object(Bucket=bucket, Key="k", Body=data, **before)
     source = {f"CopySource{name}": value for name, value in to_read(before).items()}
@@ -179,7 +185,7 @@ def test_copies_into_parts(s3: Any, bucket: str, before: Json, after: Json) -> N
     assert seen(got, after) and got["Body"].read() == data + data
 
 
-# ---- as the bucket has it ----------------------------------------------------------------------------
+# ---- bucket defaults ----
 def by_default(s3: Any, bucket: str, **said: str) -> Json:
     wanted = {"Rules": [{"ApplyServerSideEncryptionByDefault": said}]}
     s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=wanted)
@@ -194,7 +200,9 @@ def by_default(s3: Any, bucket: str, **said: str) -> Json:
     ],
     ids=["managed", "kms"],
 )
-def test_defaults_of_a_bucket(s3: Any, bucket: str, said: dict[str, str], expected: Json) -> None:
+def test_bucket_default_encryption(
+    s3: Any, bucket: str, said: dict[str, str], expected: Json
+) -> None:
     missing = (404, "ServerSideEncryptionConfigurationNotFoundError")
     s3.delete_bucket_encryption(Bucket=bucket)
     assert refused(s3.get_bucket_encryption, Bucket=bucket) == missing

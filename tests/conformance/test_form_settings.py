@@ -1,4 +1,4 @@
-"""What a form may say of the object besides its bytes: tags, encryption, a checksum."""
+"""Tags, encryption and checksums in POST uploads."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ CUSTOMER = {"algorithm": "AES256", "key": KEY, "key-md5": KEY_MD5}
 
 
 def sent(node: OneNode, bucket: str, fields: dict[str, str], data: bytes = b"text") -> int:
-    """The status of a signed form with these fields, each of which its policy allows."""
+    """Posts a signed form whose policy allows all the fields, and returns the status."""
     conditions: list[Any] = [{"bucket": "BUCKET"}, ["starts-with", "$key", ""]]
     conditions += [["starts-with", f"${name}", ""] for name in fields]
     policy = {"expiration": utc(), "conditions": conditions}
@@ -57,7 +57,7 @@ def test_encryption(
 
 
 @pytest.mark.parametrize("said", [{"SSEAlgorithm": "AES256"}, {"SSEAlgorithm": "aws:kms"}])
-def test_encryption_as_the_bucket_has_it(
+def test_bucket_default_encryption(
     node: OneNode, s3: Any, bucket: str, said: dict[str, str]
 ) -> None:
     by_default(s3, bucket, **said)

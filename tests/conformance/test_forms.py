@@ -1,4 +1,4 @@
-"""Uploads by HTML forms: which policies and fields are taken, and what a browser is answered."""
+"""POST uploads from HTML forms: policies, fields and responses."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def utc(in_s: int = 3600, shape: str = "%Y-%m-%dT%H:%M:%SZ") -> str:
 
 
 def signed(node: OneNode, bucket: str, policy: Json, fields: Json) -> Json:
-    """`fields` with the policy and the owner's signature. "BUCKET" in the policy stands for the bucket."""
+    """Adds the policy and the owner's signature to `fields`. "BUCKET" in the policy is replaced by the bucket name."""
     key, secret = node.keys["owner"]
     day, scope = utc(0, "%Y%m%d"), "us-east-1/s3/aws4_request"
     claim = {
@@ -47,7 +47,7 @@ def signed(node: OneNode, bucket: str, policy: Json, fields: Json) -> Json:
 
 
 def send(node: OneNode, bucket: str, fields: Json, data: bytes = b"text") -> httpx.Response:
-    """Fields whose value is None are left out."""
+    """Posts a form, omitting fields whose value is None."""
     parts: list[Any] = [
         (name, (None, value)) for name, value in fields.items() if value is not None
     ]
@@ -76,7 +76,7 @@ def send(node: OneNode, bucket: str, fields: Json, data: bytes = b"text") -> htt
         ([NOTES, WORDS, {"AcL": "private"}], {"aCl": "private"}, "notes.txt"),
     ],
 )
-def test_forms_that_are_taken(node: OneNode, conditions: list[Any], fields: Json, key: str) -> None:
+def test_valid_forms(node: OneNode, conditions: list[Any], fields: Json, key: str) -> None:
     bucket = node.bucket_with_lists()
     policy = {"expiration": utc(), "conditions": [{"bUcKeT": "BUCKET"}, *conditions]}
     filled = {"key": "notes.txt", "Content-Type": "text/plain"} | fields
@@ -96,8 +96,10 @@ def test_forms_that_are_taken(node: OneNode, conditions: list[Any], fields: Json
         ("=?UTF-8?Q?=C3=96l?=", "=?UTF-8?Q?=C3=96l?="),
     ],
 )
-def test_metadata_outside_ascii(node: OneNode, s3: Any, bucket: str, text: str, told: str) -> None:
-    """However it came, it is told as RFC 2047 has it: some clients read no object with other headers."""
+def test_non_ascii_metadata_is_returned_rfc_2047_encoded(
+    node: OneNode, s3: Any, bucket: str, text: str, told: str
+) -> None:
+    """Some clients cannot read an object whose headers are not ASCII."""
     conditions = [{"bucket": "BUCKET"}, NOTES, ["starts-with", "$x-amz-meta-title", ""]]
     fields = {"key": "notes.txt", "x-amz-meta-title": text}
     form = signed(node, bucket, {"expiration": utc(), "conditions": conditions}, fields)
@@ -118,7 +120,7 @@ def test_metadata_outside_ascii(node: OneNode, s3: Any, bucket: str, text: str, 
     assert "".join(w.decode(c) if isinstance(w, bytes) else w for w, c in words) in (text, "Öl")
 
 
-def test_names_that_no_header_can_have(node: OneNode, bucket: str) -> None:
+def test_invalid_metadata_names_are_rejected(node: OneNode, bucket: str) -> None:
     for name in ("x-amz-meta-ö", "x-amz-meta-a b", "x-amz-meta-a:b"):
         conditions = [{"bucket": "BUCKET"}, NOTES, ["starts-with", f"${name}", ""]]
         policy = {"expiration": utc(), "conditions": conditions}
@@ -137,7 +139,9 @@ def test_names_that_no_header_can_have(node: OneNode, bucket: str) -> None:
         ("image/png,", 403),
     ],
 )
-def test_a_list_of_content_types(node: OneNode, bucket: str, types: str, status: int) -> None:
+def test_condition_applies_to_each_listed_content_type(
+    node: OneNode, bucket: str, types: str, status: int
+) -> None:
     conditions = [{"bucket": "BUCKET"}, NOTES, ["starts-with", "$Content-Type", "image/"]]
     policy = {"expiration": utc(), "conditions": conditions}
     form = signed(node, bucket, policy, {"key": "notes.txt", "Content-Type": types})
@@ -150,7 +154,7 @@ GOOD = {"conditions": [{"bucket": "BUCKET"}, NOTES, WORDS, SMALL]}
 @pytest.mark.parametrize(
     ("policy", "fields", "status"),
     [
-        # the document
+        # invalid documents
         ({"expiration": utc(3600, "%Y-%m-%d %H:%M:%S+00:00")}, {}, 400),
         ({"expiration": None}, {}, 400),
         ({"expiration": None, "EXPIRATION": utc()}, {}, 400),
@@ -158,8 +162,8 @@ GOOD = {"conditions": [{"bucket": "BUCKET"}, NOTES, WORDS, SMALL]}
         ({"conditions": None}, {}, 400),
         ({"conditions": None, "CONDITIONS": GOOD["conditions"]}, {}, 400),
         ({"conditions": [{}]}, {}, 400),
-        # its conditions
-        ({"conditions": [NOTES, WORDS, SMALL]}, {}, 403),  # of which bucket?
+        # invalid or unmet conditions
+        ({"conditions": [NOTES, WORDS, SMALL]}, {}, 403),  # no bucket condition
         ({"conditions": [*GOOD["conditions"], ["starts-with", "$x-amz-meta-a", "b"]]}, {}, 403),
         (
             {"conditions": [*GOOD["conditions"], ["eq", "$x-amz-meta-a", ""]]},
@@ -170,7 +174,7 @@ GOOD = {"conditions": [{"bucket": "BUCKET"}, NOTES, WORDS, SMALL]}
         ({"conditions": [*GOOD["conditions"], ["content-length-range", 512, 1000]]}, {}, 400),
         ({"conditions": [*GOOD["conditions"], ["content-length-range", 0]]}, {}, 400),
         ({"conditions": [*GOOD["conditions"], ["content-length-range", -1, 0]]}, {}, 400),
-        # the fields
+        # invalid fields
         ({}, {"key": "other.txt"}, 403),
         ({"conditions": [{"bucket": "BUCKET"}, WORDS, SMALL]}, {"key": None}, 400),
         ({}, {"x-amz-signature": None}, 400),
@@ -178,7 +182,7 @@ GOOD = {"conditions": [{"bucket": "BUCKET"}, NOTES, WORDS, SMALL]}
         ({}, {"x-amz-credential": "nobody"}, 403),
     ],
 )
-def test_forms_that_are_refused(node: OneNode, policy: Json, fields: Json, status: int) -> None:
+def test_invalid_forms(node: OneNode, policy: Json, fields: Json, status: int) -> None:
     bucket = node.filled()
     whole = {"expiration": utc()} | GOOD | policy
     whole = {name: value for name, value in whole.items() if value is not None}
@@ -191,14 +195,14 @@ def test_forms_that_are_refused(node: OneNode, policy: Json, fields: Json, statu
     assert node.owner.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
 
 
-def test_a_form_for_another_bucket(node: OneNode) -> None:
+def test_form_signed_for_another_bucket_is_denied(node: OneNode) -> None:
     signed_for, bucket = node.filled(), node.bucket()
     fields = {"key": "notes.txt", "Content-Type": "text/plain", "bucket": signed_for}
     form = signed(node, signed_for, {"expiration": utc()} | GOOD, fields)
     assert send(node, bucket, form).status_code == 403
 
 
-def test_a_larger_file(node: OneNode) -> None:
+def test_large_file(node: OneNode) -> None:
     bucket, data = node.bucket(), b"abcd" * MIB + b"and more"
     conditions = [{"bucket": "BUCKET"}, NOTES, ["content-length-range", 4 * MIB, 12 * MIB]]
     policy = {"expiration": utc(), "conditions": conditions}
@@ -207,8 +211,8 @@ def test_a_larger_file(node: OneNode) -> None:
     assert node.owner.get_object(Bucket=bucket, Key="notes")["Body"].read() == data
 
 
-def test_what_a_browser_is_answered(node: OneNode) -> None:
-    """Also for a form that nobody signed, where everybody may write."""
+def test_success_action_status_and_redirect(node: OneNode) -> None:
+    """Covers both an anonymous form to a public bucket and a signed one."""
     bucket = node.bucket_with_lists("public-read-write")
     fields = {"key": "notes.txt", "acl": "public-read", "Content-Type": "text/plain"}
     for asked, status in ((None, 204), ("201", 201), ("404", 204)):

@@ -1,4 +1,4 @@
-"""Headers that are missing, empty or wrong: what is refused, and what a client may get away with."""
+"""Missing, empty and invalid request headers."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ DATA = b"bar"
 
 
 def ask(node: OneNode, path: str, data: bytes = DATA, **changed: str | None) -> tuple[int, str]:
-    """(status, error code) of a signed PUT. `changed`: headers as they are sent, `_` for a dash; None: left out."""
+    """Sends a signed PUT and returns the status and error code.
+
+    `changed` overrides headers, with `_` for a dash. None removes the header.
+    """
     said = {name.replace("_", "-"): value for name, value in changed.items()}
     host = {"host": f"127.0.0.1:{node.server.port}"}
     bare, _, asked = path.partition("?")
@@ -72,16 +75,20 @@ EVERYWHERE = [
         ({"content_length": "4"}, (400, "IncompleteBody")),
     ],
 )
-def test_of_objects(node: OneNode, changed: dict[str, str | None], answer: tuple[int, str]) -> None:
+def test_put_object_headers(
+    node: OneNode, changed: dict[str, str | None], answer: tuple[int, str]
+) -> None:
     assert ask(node, f"/{node.bucket()}/k", **changed) == answer
 
 
 @pytest.mark.parametrize(("changed", "answer"), [*EVERYWHERE, ({"content_length": None}, OK)])
-def test_of_buckets(node: OneNode, changed: dict[str, str | None], answer: tuple[int, str]) -> None:
+def test_create_bucket_headers(
+    node: OneNode, changed: dict[str, str | None], answer: tuple[int, str]
+) -> None:
     assert ask(node, f"/{node.new_name()}", b"", **changed) == answer
 
 
-def test_lists_in_headers_need_no_length(node: OneNode) -> None:
+def test_acl_header_needs_no_content_length(node: OneNode) -> None:
     bucket = node.bucket_with_lists()
     node.owner.put_object(Bucket=bucket, Key="k", Body=b"")
     for path in (f"/{bucket}?acl", f"/{bucket}/k?acl"):
@@ -89,7 +96,7 @@ def test_lists_in_headers_need_no_length(node: OneNode) -> None:
         assert ask(node, path, b"", x_amz_acl="public-ready") == (400, "InvalidArgument")
 
 
-def test_who_may_not_write_is_not_told_to_go_on(node: OneNode) -> None:
+def test_unauthorized_put_gets_no_100_continue(node: OneNode) -> None:
     bucket = node.bucket_with_lists()
 
     def first_status() -> str:

@@ -1,4 +1,4 @@
-"""The IAM API: users, roles, keys and their policies, and what a user may do by them."""
+"""The IAM API: users, roles, access keys, and the effect of their policies."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def world() -> Iterator[S3TestServer]:
 
 @pytest.fixture
 def keys(world: S3TestServer, request: pytest.FixtureRequest) -> tuple[str, str]:
-    """Of an account that is new."""
+    """The access key and secret of a new account."""
     name = f"a{abs(hash(request.node.name)) % 10**12}"
     by = world.clock.monotonic() + 10
     (key,) = world.in_loop(world.identity.changes.create_account(name, deadline=by)).access_keys
@@ -63,7 +63,7 @@ def named(kind: str, name: str) -> dict[str, str]:
 
 # ---- users and roles ---------------------------------------------------------------------------------
 @KINDS
-def test_one_is_found_by_its_name_in_any_case(iam: Any, kind: str) -> None:
+def test_names_are_case_insensitive(iam: Any, kind: str) -> None:
     find, end = (getattr(iam, f"{verb}_{kind}") for verb in ("get", "delete"))
     lower, upper = named(kind, "u1"), named(kind, "U1")
     assert refused(end, **upper) == refused(find, **upper) == GONE
@@ -81,8 +81,8 @@ def test_one_is_found_by_its_name_in_any_case(iam: Any, kind: str) -> None:
 
 
 @KINDS
-def test_lists_are_in_the_order_of_names(iam: Any, kind: str) -> None:
-    """Whatever their paths, their age or the case of their letters."""
+def test_listings_are_sorted_by_name(iam: Any, kind: str) -> None:
+    """The order ignores paths, creation times and case."""
     for name, path in (("Ad", "/p/a/x/"), ("ac", "/p/a/"), ("Ab", "/p/"), ("aa", "/p/")):
         made(iam, kind, name, Path=path)
     pages = iam.get_paginator(f"list_{kind}s")
@@ -100,7 +100,7 @@ def test_lists_are_in_the_order_of_names(iam: Any, kind: str) -> None:
             assert shown == names
 
 
-def test_users_are_renamed(iam: Any) -> None:
+def test_rename_user(iam: Any) -> None:
     assert refused(iam.update_user, UserName="a", NewUserName="z") == GONE
     first = made(iam, "user", "a", Path="/p/")
     made(iam, "user", "b", Path="/p/m/")
@@ -112,7 +112,7 @@ def test_users_are_renamed(iam: Any) -> None:
     assert [one["UserName"] for one in iam.list_users(PathPrefix="/p/")["Users"]] == ["b", "z"]
 
 
-def test_users_are_moved(iam: Any) -> None:
+def test_change_user_path(iam: Any) -> None:
     assert refused(iam.update_user, UserName="a", NewPath="/z/") == GONE
     first = made(iam, "user", "a", Path="/p/")
     iam.update_user(UserName="a", NewPath="/p/m/")
@@ -121,7 +121,7 @@ def test_users_are_moved(iam: Any) -> None:
     assert found["Arn"].endswith(":user/p/m/a")
 
 
-def test_roles_are_described(iam: Any) -> None:
+def test_update_role(iam: Any) -> None:
     assert refused(iam.update_role, RoleName="r") == GONE
     first = made(iam, "role", "r", Description="one", MaxSessionDuration=43200)
     assert first["AssumeRolePolicyDocument"] == json.loads(TRUST)
@@ -135,7 +135,7 @@ def test_roles_are_described(iam: Any) -> None:
 
 # ---- keys --------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("whose", [{"UserName": "u"}, {}], ids=["a user's", "one's own"])
-def test_keys(iam: Any, whose: dict[str, str]) -> None:
+def test_access_keys(iam: Any, whose: dict[str, str]) -> None:
     if whose:
         assert refused(iam.create_access_key, **whose) == GONE
         assert refused(iam.list_access_keys, **whose) == GONE
@@ -200,13 +200,13 @@ def test_inline_policies(iam: Any) -> None:
     ],
     ids=["version", "no statement", "principal", "same sids"],
 )
-def test_policies_that_are_none(iam: Any, text: str) -> None:
+def test_malformed_policies_are_rejected(iam: Any, text: str) -> None:
     made(iam, "user", "u")
     at = {"UserName": "u", "PolicyName": "p"}
     assert refused(iam.put_user_policy, **at, PolicyDocument=text)[0] == 400
 
 
-def test_policies_that_are_too_long(iam: Any) -> None:
+def test_oversized_policies_are_rejected(iam: Any) -> None:
     made(iam, "user", "u")
     short = policy("Allow", ["*"])
     statements = json.loads(short)["Statement"] * 1000
@@ -240,9 +240,9 @@ def test_managed_policies(iam: Any) -> None:
     assert refused(iam.delete_user, UserName="u") == (409, "DeleteConflict")
 
 
-# ---- what users may do by them -----------------------------------------------------------------------
+# ---- effect of policies ----
 class Shop:
-    """A bucket of an account, and a user of the account without any permission."""
+    """A bucket and a user without permissions, in the same account."""
 
     def __init__(self, world: S3TestServer, keys: tuple[str, str], iam: Any) -> None:
         self.iam, self.owner = iam, world.client("s3", *keys)
@@ -281,7 +281,7 @@ TAGS = {"TagSet": [{"Key": "Hello", "Value": "World"}]}
         ({"list_multipart_uploads": "ListBucketMultipartUploads"}, {"Bucket": ""}),
     ],
 )
-def test_a_policy_opens_a_call_and_closes_it(shop: Shop, calls: Json, arguments: Json) -> None:
+def test_user_policy_allows_and_denies_operations(shop: Shop, calls: Json, arguments: Json) -> None:
     if arguments:
         arguments = {**arguments, "Bucket": shop.bucket}
     for call, action in calls.items():
@@ -289,7 +289,7 @@ def test_a_policy_opens_a_call_and_closes_it(shop: Shop, calls: Json, arguments:
         assert refused(ask, **arguments) == DENIED
         shop.say("Allow", f"s3:{action}")
         ask(**arguments)
-        shop.say("Deny", f"s3:{action}", name="q")  # beats what allows it
+        shop.say("Deny", f"s3:{action}", name="q")  # an explicit deny wins
         assert refused(ask, **arguments) == DENIED
         shop.iam.delete_user_policy(UserName="u", PolicyName="q")
         ask(**arguments)
@@ -297,7 +297,7 @@ def test_a_policy_opens_a_call_and_closes_it(shop: Shop, calls: Json, arguments:
         assert refused(ask, **arguments) == DENIED
 
 
-def test_uploads_and_buckets_end_by_a_policy(shop: Shop) -> None:
+def test_user_policy_allows_abort_and_delete_bucket(shop: Shop) -> None:
     upload = Upload(shop.owner, shop.bucket).name
     assert refused(shop.user.abort_multipart_upload, **upload) == DENIED
     shop.say("Allow", "s3:AbortMultipartUpload", "s3:DeleteBucket")
@@ -307,7 +307,7 @@ def test_uploads_and_buckets_end_by_a_policy(shop: Shop) -> None:
     assert refused(shop.owner.list_objects, Bucket=shop.bucket) == (404, "NoSuchBucket")
 
 
-def test_a_statement_denies_what_another_allows(shop: Shop) -> None:
+def test_deny_statement_overrides_allow(shop: Shop) -> None:
     statements = [
         {"Sid": effect, "Effect": effect, "Action": "s3:ListBucket", "Resource": "*"}
         for effect in ("Allow", "Deny")
@@ -317,7 +317,7 @@ def test_a_statement_denies_what_another_allows(shop: Shop) -> None:
     assert refused(shop.user.list_objects, Bucket=shop.bucket) == DENIED
 
 
-def test_a_bucket_lets_a_user_in(shop: Shop) -> None:
+def test_bucket_policy_grants_access_to_user(shop: Shop) -> None:
     statement = {
         "Effect": "Allow",
         "Principal": {"AWS": shop.arn},
@@ -330,7 +330,7 @@ def test_a_bucket_lets_a_user_in(shop: Shop) -> None:
     shop.user.list_objects(Bucket=shop.bucket)
 
 
-def test_a_user_may_see_to_its_own_policies(shop: Shop) -> None:
+def test_user_can_be_allowed_to_manage_own_policies(shop: Shop) -> None:
     at = {"UserName": "u", "PolicyName": "p"}
     assert refused(shop.user_iam.get_user_policy, **at) == DENIED
     actions = [f"iam:{verb}UserPolicy" for verb in ("Put", "Get", "Delete")]

@@ -1,4 +1,4 @@
-"""Lifecycle rules: which are taken, which are refused, and what an object is told of its end."""
+"""Lifecycle configuration and the x-amz-expiration header."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ MARKERS = {"Expiration": {"ExpiredObjectDeleteMarker": True}}
         ),
     ],
 )
-def test_rules_are_kept(s3: Any, bucket: str, rules: tuple[Json, ...]) -> None:
+def test_lifecycle_rules_round_trip(s3: Any, bucket: str, rules: tuple[Json, ...]) -> None:
     missing = (404, "NoSuchLifecycleConfiguration")
     assert refused(s3.get_bucket_lifecycle_configuration, Bucket=bucket) == missing
     put(s3, bucket, rules)
@@ -66,7 +66,7 @@ def test_rules_are_kept(s3: Any, bucket: str, rules: tuple[Json, ...]) -> None:
         assert refused(s3.get_bucket_lifecycle_configuration, Bucket=bucket) == missing
 
 
-def test_a_rule_gets_a_name(s3: Any, bucket: str) -> None:
+def test_rule_without_id_gets_one(s3: Any, bucket: str) -> None:
     rules = [rule(prefix="a/"), rule(prefix="b/")]
     for one in rules:
         del one["ID"]
@@ -88,12 +88,12 @@ def test_a_rule_gets_a_name(s3: Any, bucket: str) -> None:
         ],
     ],
 )
-def test_wrong_rules(s3: Any, bucket: str, rules: tuple[Json, ...], code: str) -> None:
+def test_invalid_rules(s3: Any, bucket: str, rules: tuple[Json, ...], code: str) -> None:
     assert refused(put, s3=s3, bucket=bucket, rules=rules) == (400, code)
 
 
 @pytest.mark.parametrize("day", [datetime(2020, 1, 1, 1, tzinfo=UTC), 20200101])
-def test_dates_are_midnights(s3: Any, bucket: str, day: Any) -> None:
+def test_dates_must_be_midnight(s3: Any, bucket: str, day: Any) -> None:
     for wrong in (
         {"Expiration": {"Date": day}},
         {"Expiration": {"Days": 1}, "Transitions": [{"Date": day, "StorageClass": "GLACIER"}]},
@@ -102,9 +102,9 @@ def test_dates_are_midnights(s3: Any, bucket: str, day: Any) -> None:
         assert code == (400, "InvalidArgument")
 
 
-# ---- what an object is told of its end ---------------------------------------------------------------
+# ---- x-amz-expiration ----
 def told(answer: Json) -> tuple[int, str] | None:
-    """(whole days from now, by which rule)"""
+    """Returns the full days until expiration and the rule ID."""
     if "Expiration" not in answer:
         return None
     found = re.fullmatch('expiry-date="(.+)", rule-id="(.+)"', answer["Expiration"])
@@ -112,7 +112,7 @@ def told(answer: Json) -> tuple[int, str] | None:
     return int((parsedate_to_datetime(found[1]).timestamp() - time.time()) // 86_400), found[2]
 
 
-def test_an_object_is_told_when_it_ends(s3: Any, bucket: str) -> None:
+def test_expiration_header_by_prefix(s3: Any, bucket: str) -> None:
     put(s3, bucket, [rule(prefix="days1/")])
     for key, wanted in (("days1/foo", (1, "rule1")), ("other", None)):
         name = {"Bucket": bucket, "Key": key}
@@ -135,7 +135,7 @@ def test_an_object_is_told_when_it_ends(s3: Any, bucket: str) -> None:
         ),
     ],
 )
-def test_the_end_by_tags(
+def test_expiration_header_by_tags(
     s3: Any, bucket: str, chosen: Json, wanted: tuple[int, str] | None
 ) -> None:
     name = {"Bucket": bucket, "Key": "k"}

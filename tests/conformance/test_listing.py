@@ -1,4 +1,4 @@
-"""What the two listings of objects show, and how they go on from page to page."""
+"""ListObjects and ListObjectsV2."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ BOTH = pytest.mark.parametrize("version", ["v1", "v2"])
 
 
 def listing(client: Any, version: str, bucket: str, **asked: Any) -> Json:
-    """With `After` for what the first version calls Marker and the second StartAfter."""
+    """Lists a bucket. `After` means Marker in version 1 and StartAfter in version 2."""
     if "After" in asked:
         asked["Marker" if version == "v1" else "StartAfter"] = asked.pop("After")
     call = client.list_objects if version == "v1" else client.list_objects_v2
@@ -26,7 +26,7 @@ def listing(client: Any, version: str, bucket: str, **asked: Any) -> Json:
 
 
 def shown(answer: Json) -> tuple[list[str], list[str]]:
-    """(keys, common prefixes)"""
+    """Returns the keys and the common prefixes."""
     return (
         [one["Key"] for one in answer.get("Contents", ())],
         [one["Prefix"] for one in answer.get("CommonPrefixes", ())],
@@ -37,7 +37,7 @@ def shown(answer: Json) -> tuple[list[str], list[str]]:
 @pytest.mark.parametrize(
     ("there", "asked", "keys", "prefixes"),
     [
-        # no delimiter, or none that means anything
+        # no delimiter, or one that no key contains
         ((), {}, [], []),
         (FRUITS, {}, [*FRUITS], []),
         (FRUITS, {"Delimiter": ""}, [*FRUITS], []),
@@ -64,17 +64,17 @@ def shown(answer: Json) -> tuple[list[str], list[str]]:
         (FRUITS, {"Prefix": "ban", "Delimiter": "a"}, [], ["bana"]),
         (("bar", "bazar"), {"Prefix": "ba", "Delimiter": "a"}, ["bar"], ["baza"]),
         (("dir/",), {"Prefix": "dir/", "Delimiter": "/"}, ["dir/"], []),
-        # where it begins
+        # start position
         (FRUITS, {"After": ""}, [*FRUITS], []),
         (FRUITS, {"After": "\n"}, [*FRUITS], []),
         (FRUITS, {"After": "banana"}, ["cherry", "fig"], []),
         (FRUITS, {"After": "bz"}, ["cherry", "fig"], []),
         (FRUITS, {"After": "z"}, [], []),
-        # how much it shows
+        # page size
         (FRUITS, {"MaxKeys": 0}, [], []),
     ],
 )
-def test_what_is_shown(
+def test_prefix_delimiter_and_start(
     node: OneNode,
     version: str,
     there: tuple[str, ...],
@@ -85,7 +85,7 @@ def test_what_is_shown(
     answer = listing(node.owner, version, node.filled(*there), **asked)
     assert shown(answer) == (keys, prefixes)
     assert answer["IsTruncated"] is False
-    # botocore asks for encoded names, and forgets to decode this one of the first version.
+    # botocore requests URL encoding but does not decode Prefix in version 1.
     assert unquote(answer["Prefix"]) == asked.get("Prefix", "")
     assert answer.get("Delimiter", "") == asked.get("Delimiter", "")
     assert answer["MaxKeys"] == asked.get("MaxKeys", 1000)
@@ -110,7 +110,7 @@ def test_what_is_shown(
         (("_b/1", "_b/2/x"), {"MaxKeys": 1, "Delimiter": "/", "Prefix": "_b/"}, ["_b/1", "_b/2/"]),
     ],
 )  # fmt: skip
-def test_page_after_page(
+def test_pagination(
     node: OneNode, version: str, there: tuple[str, ...], asked: Json, pages: list[str]
 ) -> None:
     bucket, following = node.filled(*there), {}
@@ -124,14 +124,14 @@ def test_page_after_page(
             assert ("NextContinuationToken" in answer) is not last
             assert answer.get("ContinuationToken") == following.get("ContinuationToken")
             following = {"ContinuationToken": answer.get("NextContinuationToken")}
-        else:  # only a listing with a delimiter says where the next page begins
+        else:  # NextMarker is returned only with a delimiter
             assert ("NextMarker" in answer) is ("Delimiter" in asked and not last)
             following = {"Marker": answer.get("NextMarker", page.split()[-1])}
             assert following["Marker"] == page.split()[-1]
 
 
-def test_tokens(node: OneNode) -> None:
-    """One goes before StartAfter; an empty one is none that was ever handed out."""
+def test_continuation_tokens(node: OneNode) -> None:
+    """A token overrides StartAfter, and an empty token is invalid."""
     s3, name = node.owner, {"Bucket": node.filled(*FRUITS)}
     assert refused(s3.list_objects_v2, **name, ContinuationToken="") == (400, "InvalidArgument")
     first = s3.list_objects_v2(**name, StartAfter="apple", MaxKeys=1)
@@ -142,22 +142,22 @@ def test_tokens(node: OneNode) -> None:
 
 
 @BOTH
-def test_encoded_names(node: OneNode, version: str) -> None:
-    """Who asks for encoded names himself is given them as they were sent."""
+def test_url_encoding(node: OneNode, version: str) -> None:
+    """botocore does not decode names if the caller requests the encoding."""
     bucket = node.filled("a+1/x", "a/b/c", "b c/d", "d+e")
     answer = listing(node.owner, version, bucket, Delimiter="/", EncodingType="url")
     assert shown(answer) == (["d%2Be"], ["a%2B1/", "a/", "b%20c/"])
     assert answer["Delimiter"] == "/"
 
 
-def test_owners_are_shown_on_request(node: OneNode) -> None:
+def test_fetch_owner(node: OneNode) -> None:
     s3, name = node.owner, {"Bucket": node.filled(*FRUITS)}
     assert "Owner" not in s3.list_objects_v2(**name)["Contents"][0]
     assert "Owner" not in s3.list_objects_v2(**name, FetchOwner=False)["Contents"][0]
     assert "Owner" in s3.list_objects_v2(**name, FetchOwner=True)["Contents"][0]
 
 
-def test_wrong_number_of_keys(node: OneNode) -> None:
+def test_invalid_max_keys(node: OneNode) -> None:
     s3 = node.client("owner")
     s3.meta.events.register(
         "before-sign.s3.ListObjects",
@@ -167,7 +167,7 @@ def test_wrong_number_of_keys(node: OneNode) -> None:
 
 
 @pytest.mark.parametrize("versioned", [False, True])
-def test_a_listing_says_what_the_objects_say(node: OneNode, versioned: bool) -> None:
+def test_listing_matches_object_metadata(node: OneNode, versioned: bool) -> None:
     s3, name = node.owner, {"Bucket": node.bucket()}
     if versioned:
         on = {"Status": "Enabled"}
@@ -188,7 +188,7 @@ def test_a_listing_says_what_the_objects_say(node: OneNode, versioned: bool) -> 
 
 
 @BOTH
-def test_who_may_list(node: OneNode, version: str) -> None:
+def test_listing_permissions(node: OneNode, version: str) -> None:
     closed, open_to_all = node.bucket(), node.bucket_with_lists("public-read")
     assert shown(listing(node.nobody, version, open_to_all)) == ([], [])
     for client in (node.nobody, node.other):

@@ -1,4 +1,4 @@
-"""Uploads in parts: what was sent is there as a whole, whatever came twice, wrong, or not at all."""
+"""Multipart uploads."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def content(client: Any, bucket: str, key: str = "k", **said: Any) -> bytes:
     return data
 
 
-def test_an_upload_keeps_its_description_and_may_be_completed_again(s3: Any, bucket: str) -> None:
+def test_upload_keeps_metadata_and_completion_is_idempotent(s3: Any, bucket: str) -> None:
     data = noise(PART + MIB)
     upload = Upload(s3, bucket, ContentType="text/x", Metadata={"a": "b"})
     upload.send(1, data[:PART])
@@ -34,7 +34,7 @@ def test_an_upload_keeps_its_description_and_may_be_completed_again(s3: Any, buc
 
 
 @pytest.mark.parametrize("sizes", [(PART,), (PART, 100), (PART + 1, MIB), (PART, PART), (1,), (0,)])
-def test_sizes(s3: Any, bucket: str, sizes: tuple[int, ...]) -> None:
+def test_part_sizes(s3: Any, bucket: str, sizes: tuple[int, ...]) -> None:
     parts = [noise(size, seed) for seed, size in enumerate(sizes)]
     s3.put_object(Bucket=bucket, Key="k", Body=b"what was there before")
     assert in_parts(s3, bucket, "k", *parts)["ETag"].endswith(f'-{len(parts)}"')
@@ -42,7 +42,7 @@ def test_sizes(s3: Any, bucket: str, sizes: tuple[int, ...]) -> None:
 
 
 @pytest.mark.parametrize("again", [(1,), (2,), (1, 2)])
-def test_parts_that_are_sent_again(s3: Any, bucket: str, again: tuple[int, ...]) -> None:
+def test_resent_part_replaces_earlier_one(s3: Any, bucket: str, again: tuple[int, ...]) -> None:
     upload = Upload(s3, bucket)
     sent = {1: noise(PART, 1), 2: noise(MIB, 2)}
     for number in (1, 2):
@@ -53,7 +53,7 @@ def test_parts_that_are_sent_again(s3: Any, bucket: str, again: tuple[int, ...])
     assert content(s3, bucket) == sent[1] + sent[2]
 
 
-def test_completions_that_are_refused(s3: Any, bucket: str) -> None:
+def test_invalid_completions(s3: Any, bucket: str) -> None:
     upload = Upload(s3, bucket)
     upload.send(1, b"too small to be followed by another")
     upload.send(2, b"x")
@@ -67,7 +67,7 @@ def test_completions_that_are_refused(s3: Any, bucket: str) -> None:
     upload.complete()
 
 
-def test_an_upload_that_is_given_up(s3: Any, bucket: str) -> None:
+def test_abort_upload(s3: Any, bucket: str) -> None:
     upload = Upload(s3, bucket)
     upload.send(1, noise(PART))
     s3.abort_multipart_upload(**upload.name)
@@ -77,7 +77,7 @@ def test_an_upload_that_is_given_up(s3: Any, bucket: str) -> None:
     assert refused(s3.abort_multipart_upload, **unknown) == (404, "NoSuchUpload")
 
 
-def test_uploads_in_a_bucket_that_is_not_there(s3: Any, node: OneNode, bucket: str) -> None:
+def test_upload_operations_on_missing_bucket(s3: Any, node: OneNode, bucket: str) -> None:
     upload = Upload(s3, bucket)
     upload.send(1, b"1")
     name = {**upload.name, "Bucket": node.new_name()}
@@ -91,7 +91,7 @@ def test_uploads_in_a_bucket_that_is_not_there(s3: Any, node: OneNode, bucket: s
         assert refused(call, **name, **said) == (404, "NoSuchBucket")
 
 
-def test_uploads_of_a_key_are_listed_as_they_began(s3: Any, bucket: str) -> None:
+def test_uploads_are_listed_by_key_and_start_time(s3: Any, bucket: str) -> None:
     began = [Upload(s3, bucket, key).name["UploadId"] for key in ("k", "k", "j", "k", "k", "k")]
     wanted = [("j", began.pop(2)), *(("k", upload_id) for upload_id in began)]
     listed: list[tuple[str, str]] = []
@@ -102,7 +102,7 @@ def test_uploads_of_a_key_are_listed_as_they_began(s3: Any, bucket: str) -> None
     assert listed == wanted
 
 
-def test_uploads_under_way_are_listed_with_who_began_them(node: OneNode, s3: Any) -> None:
+def test_upload_listing_shows_initiator(node: OneNode, s3: Any) -> None:
     bucket = node.bucket_with_lists("public-read-write")
     begun = [("a", Upload(s3, bucket, "a")), ("a", Upload(s3, bucket, "a"))]
     begun.append(("b", Upload(node.other, bucket, "b")))
@@ -122,9 +122,7 @@ def test_uploads_under_way_are_listed_with_who_began_them(node: OneNode, s3: Any
 # ---- reading parts -----------------------------------------------------------------------------------
 @pytest.mark.parametrize("each", [{}, CUSTOMER_KEY], ids=["plain", "customer key"])
 @pytest.mark.parametrize("sizes", [(PART, PART, MIB), (PART,)])
-def test_parts_are_read_one_by_one(
-    s3: Any, bucket: str, sizes: tuple[int, ...], each: Json
-) -> None:
+def test_get_by_part_number(s3: Any, bucket: str, sizes: tuple[int, ...], each: Json) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     upload = Upload(s3, bucket, each=each)
     parts = [noise(size, size) for size in sizes]
@@ -143,7 +141,7 @@ def test_parts_are_read_one_by_one(
 
 
 @pytest.mark.parametrize("each", [{}, CUSTOMER_KEY], ids=["plain", "customer key"])
-def test_an_object_that_was_put_whole_has_one_part(s3: Any, bucket: str, each: Json) -> None:
+def test_plain_object_has_one_part(s3: Any, bucket: str, each: Json) -> None:
     name = {"Bucket": bucket, "Key": "k", **each}
     etag = s3.put_object(**name, Body=b"whole")["ETag"]
     got = s3.get_object(**name, PartNumber=1)
@@ -151,9 +149,9 @@ def test_an_object_that_was_put_whole_has_one_part(s3: Any, bucket: str, each: J
     assert refused(s3.get_object, **name, PartNumber=2) == (416, "InvalidPartNumber")
 
 
-# ---- parts that are copied ---------------------------------------------------------------------------
+# ---- copying parts ----
 @pytest.mark.parametrize("key", ["source", " ", "_", "__", "?versionId", "a%b", "a+b"])
-def test_a_part_is_copied_whole(s3: Any, node: OneNode, bucket: str, key: str) -> None:
+def test_copy_entire_object_as_part(s3: Any, node: OneNode, bucket: str, key: str) -> None:
     source = node.bucket([key])
     upload = Upload(s3, bucket)
     upload.copy(1, {"Bucket": source, "Key": key})
@@ -161,7 +159,7 @@ def test_a_part_is_copied_whole(s3: Any, node: OneNode, bucket: str, key: str) -
     assert content(s3, bucket) == key.encode()
 
 
-def test_a_name_is_not_decoded_twice(s3: Any, bucket: str) -> None:
+def test_copy_source_is_decoded_once(s3: Any, bucket: str) -> None:
     s3.put_object(Bucket=bucket, Key="a%25b", Body=b"source")
     s3.put_object(Bucket=bucket, Key="k", Body=b"target")
     upload = Upload(s3, bucket)
@@ -170,7 +168,7 @@ def test_a_name_is_not_decoded_twice(s3: Any, bucket: str) -> None:
     assert content(s3, bucket) == b"target"
 
 
-def test_ranges_are_copied(s3: Any, bucket: str) -> None:
+def test_copy_ranges_as_parts(s3: Any, bucket: str) -> None:
     data = noise(2 * PART + MIB)
     s3.put_object(Bucket=bucket, Key="source", Body=data)
     for size in (PART, PART + 100_000, 2 * PART):
@@ -183,7 +181,7 @@ def test_ranges_are_copied(s3: Any, bucket: str) -> None:
         assert content(s3, bucket) == data
 
 
-def test_versions_are_copied(s3: Any, node: OneNode, bucket: str) -> None:
+def test_copy_version_as_part(s3: Any, node: OneNode, bucket: str) -> None:
     source = node.bucket()
     s3.put_bucket_versioning(Bucket=source, VersioningConfiguration={"Status": "Enabled"})
     for text in (b"1", b"22", b"333"):

@@ -1,4 +1,4 @@
-"""Object lock: what is protected stays, for as long and as strictly as it was said."""
+"""Object Lock: bucket configuration, retention and legal holds."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ def configuration(status: str = "Enabled", **retention: Any) -> Json:
 
 
 def put(s3: Any, bucket: str, **said: Any) -> tuple[Json, Json]:
-    """(the object's name, the name of the version)"""
+    """Writes an object and returns the request parameters for its key and for its version."""
     name = {"Bucket": bucket, "Key": "k"}
     return name, {**name, "VersionId": s3.put_object(**name, Body=b"abc", **said)["VersionId"]}
 
 
-# ---- of buckets --------------------------------------------------------------------------------------
-def test_the_configuration(s3: Any, locked: str) -> None:
+# ---- bucket configuration ----
+def test_configuration_round_trip(s3: Any, locked: str) -> None:
     for wanted in (
         configuration(Mode="GOVERNANCE", Days=1),
         configuration(Mode="COMPLIANCE", Years=1),
@@ -58,7 +58,7 @@ def test_the_configuration(s3: Any, locked: str) -> None:
         (configuration("Disabled", Mode="GOVERNANCE", Years=1), "MalformedXML"),
     ],
 )
-def test_wrong_configurations(s3: Any, locked: str, wrong: Json, code: str) -> None:
+def test_invalid_configurations(s3: Any, locked: str, wrong: Json, code: str) -> None:
     asked = {"Bucket": locked, "ObjectLockConfiguration": wrong}
     assert refused(s3.put_object_lock_configuration, **asked) == (400, code)
 
@@ -78,7 +78,7 @@ def test_lock_needs_versioning(s3: Any, bucket: str) -> None:
     s3.put_object_lock_configuration(**asked)
 
 
-def test_a_bucket_without_lock_has_no_protection(s3: Any, bucket: str) -> None:
+def test_lock_operations_require_object_lock(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"")
     for call, said in (
@@ -93,7 +93,7 @@ def test_a_bucket_without_lock_has_no_protection(s3: Any, bucket: str) -> None:
 # ---- retention ---------------------------------------------------------------------------------------
 @pytest.mark.parametrize("until", [LATER, datetime(2140, 1, 1, tzinfo=UTC)])
 @pytest.mark.parametrize("by_id", [False, True])
-def test_retention_keeps_a_version(s3: Any, locked: str, by_id: bool, until: datetime) -> None:
+def test_retention_prevents_deletion(s3: Any, locked: str, by_id: bool, until: datetime) -> None:
     s3.put_object_lock_configuration(
         Bucket=locked, ObjectLockConfiguration=configuration(Mode="GOVERNANCE", Days=1)
     )
@@ -116,7 +116,7 @@ def test_unknown_modes(s3: Any, locked: str, mode: str) -> None:
     assert refused(s3.put_object_retention, **name, Retention=retention) == (400, "MalformedXML")
 
 
-def test_a_period_grows_and_shrinks_only_by_bypass(s3: Any, locked: str) -> None:
+def test_shortening_retention_requires_bypass(s3: Any, locked: str) -> None:
     name, _ = put(s3, locked)
     longer = {**GOVERNED, "RetainUntilDate": STILL_LATER}
     for retention in (GOVERNED, longer):
@@ -136,7 +136,7 @@ def test_a_period_grows_and_shrinks_only_by_bypass(s3: Any, locked: str) -> None
         ("COMPLIANCE", "GOVERNANCE", True, False),
     ],
 )
-def test_changes_of_mode(
+def test_retention_mode_changes(
     s3: Any, locked: str, before: str, after: str, bypass: bool, allowed: bool
 ) -> None:
     until = datetime.now(UTC) + timedelta(minutes=5)
@@ -151,7 +151,7 @@ def test_changes_of_mode(
         assert refused(s3.put_object_retention, **name, **said) == DENIED
 
 
-def test_only_what_is_protected_stays_when_many_are_deleted(s3: Any, locked: str) -> None:
+def test_batch_delete_skips_protected_versions(s3: Any, locked: str) -> None:
     ids = {
         key: s3.put_object(Bucket=locked, Key=key, Body=b"")["VersionId"]
         for key in ("kept", "free")
@@ -171,7 +171,7 @@ def test_only_what_is_protected_stays_when_many_are_deleted(s3: Any, locked: str
 
 
 # ---- legal holds -------------------------------------------------------------------------------------
-def test_a_legal_hold_keeps_a_version(s3: Any, locked: str) -> None:
+def test_legal_hold_prevents_deletion(s3: Any, locked: str) -> None:
     name, version = put(s3, locked)
     for status in ("ON", "OFF", "ON"):
         s3.put_object_legal_hold(**name, LegalHold={"Status": status})
@@ -183,7 +183,7 @@ def test_a_legal_hold_keeps_a_version(s3: Any, locked: str) -> None:
     s3.delete_object(**version)
 
 
-# ---- protection that comes with the object -----------------------------------------------------------
+# ---- protection set at upload ----
 @pytest.mark.parametrize("in_parts", [False, True])
 @pytest.mark.parametrize(
     "said",
@@ -193,7 +193,7 @@ def test_a_legal_hold_keeps_a_version(s3: Any, locked: str) -> None:
     ],
     ids=["retention", "hold"],
 )
-def test_objects_that_are_born_protected(s3: Any, locked: str, said: Json, in_parts: bool) -> None:
+def test_protection_set_at_upload(s3: Any, locked: str, said: Json, in_parts: bool) -> None:
     if in_parts:
         upload = Upload(s3, locked, **said)
         upload.send(1, b"abc")
@@ -205,7 +205,7 @@ def test_objects_that_are_born_protected(s3: Any, locked: str, said: Json, in_pa
     assert refused(s3.delete_object, Bucket=locked, Key="k", VersionId=version) == DENIED
 
 
-def test_a_look_tells_of_all_protection(s3: Any, locked: str) -> None:
+def test_head_reports_retention_and_legal_hold(s3: Any, locked: str) -> None:
     name, _ = put(s3, locked)
     s3.put_object_legal_hold(**name, LegalHold={"Status": "ON"})
     s3.put_object_retention(**name, Retention=GOVERNED)

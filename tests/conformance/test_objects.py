@@ -1,4 +1,4 @@
-"""Objects: what is written is read, with what was said of it, under any name."""
+"""Basic object operations, metadata, keys and error responses."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from node.shards.bodies import BytesBody
 from tests.conformance.one_node import OneNode, refused
 
 
-def test_written_read_replaced_and_deleted(s3: Any, bucket: str) -> None:
+def test_put_get_overwrite_and_delete(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     for data in (b"first", b"second", b""):
         answer = s3.put_object(**name, Body=data, Metadata={"size": str(len(data))})
@@ -33,7 +33,7 @@ def test_written_read_replaced_and_deleted(s3: Any, bucket: str) -> None:
     assert refused(s3.get_object, **name) == (404, "NoSuchKey")
 
 
-def test_headers_come_back(s3: Any, bucket: str) -> None:
+def test_stored_and_overridden_response_headers(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     expires = datetime.now(UTC).replace(microsecond=0) + timedelta(hours=2)
     s3.put_object(**name, Body=b"x", CacheControl="public, max-age=60", Expires=expires)
@@ -62,7 +62,7 @@ def test_headers_come_back(s3: Any, bucket: str) -> None:
         ("aws-chunked, aws-chunked", None),
     ],
 )
-def test_encodings_of_the_way_are_not_kept(
+def test_aws_chunked_encoding_is_not_stored(
     s3: Any, bucket: str, said: str, kept: str | None
 ) -> None:
     name = {"Bucket": bucket, "Key": "k"}
@@ -79,13 +79,15 @@ def test_metadata(s3: Any, bucket: str, value: str) -> None:
 
 
 @pytest.mark.parametrize("value", ["\x04", "\x04a", "a\x04", "a\x04b"])
-def test_metadata_that_no_header_can_carry(node: OneNode, bucket: str, value: str) -> None:
+def test_control_characters_in_metadata_are_rejected(
+    node: OneNode, bucket: str, value: str
+) -> None:
     call = node.client("owner").put_object
     status, _ = refused(call, Bucket=bucket, Key="k", Metadata={"note": value})
     assert status == 400
 
 
-def test_keys_of_any_shape(node: OneNode) -> None:
+def test_keys_with_special_characters(node: OneNode) -> None:
     keys = sorted([" ", '"', "$", "%", "&", "'", "<", ">", "_", "_ ", "_ _", "__", "_d/1", "_d/2"])
     s3, name = node.owner, {"Bucket": node.bucket(keys)}
     assert [one["Key"] for one in s3.list_objects(**name)["Contents"]] == keys
@@ -96,7 +98,7 @@ def test_keys_of_any_shape(node: OneNode) -> None:
     assert [one["Key"] for one in found] == ["_d/1", "_d/2"]
 
 
-def test_versions_deleted_by_many_at_once(s3: Any, bucket: str) -> None:
+def test_concurrent_batch_deletes_of_versions(s3: Any, bucket: str) -> None:
     on = {"Status": "Enabled"}
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=on)
     for key in "abcde" * 3:
@@ -111,7 +113,7 @@ def test_versions_deleted_by_many_at_once(s3: Any, bucket: str) -> None:
     assert not left.keys() & {"Versions", "DeleteMarkers"}
 
 
-def test_what_is_not_there(node: OneNode, s3: Any, bucket: str) -> None:
+def test_missing_bucket_and_key(node: OneNode, s3: Any, bucket: str) -> None:
     missing = {"Bucket": node.new_name(), "Key": "k"}
     assert refused(s3.put_object, **missing, Body=b"x") == (404, "NoSuchBucket")
     assert refused(s3.get_object, **missing) == (404, "NoSuchBucket")
@@ -124,7 +126,7 @@ def test_what_is_not_there(node: OneNode, s3: Any, bucket: str) -> None:
     assert document.findtext("RequestId") == answer.headers["x-amz-request-id"]
 
 
-def test_a_cache_is_told_how_long_it_may_keep_what_it_has(s3: Any, bucket: str) -> None:
+def test_not_modified_response_has_cache_headers(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     kept = {"CacheControl": "max-age=60", "Expires": datetime(2030, 1, 1, tzinfo=UTC)}
     etag = s3.put_object(**name, Body=b"x", **kept)["ETag"]
@@ -137,8 +139,8 @@ def test_a_cache_is_told_how_long_it_may_keep_what_it_has(s3: Any, bucket: str) 
         assert told["HTTPHeaders"]["expires"] == "Tue, 01 Jan 2030 00:00:00 GMT"
 
 
-def test_errors_say_what_they_are_about(s3: Any, bucket: str) -> None:
-    """In elements with the names that AWS gives them."""
+def test_errors_identify_the_resource(s3: Any, bucket: str) -> None:
+    """The XML elements have the same names as in AWS."""
     name = {"Bucket": bucket, "Key": "none"}
     upload = {**name, "UploadId": s3.create_multipart_upload(**name)["UploadId"]}
     part = {"PartNumber": 7, "ETag": "0" * 32}
@@ -158,8 +160,7 @@ def test_errors_say_what_they_are_about(s3: Any, bucket: str) -> None:
         assert caught.value.response["Error"][element] == value
 
 
-def test_more_than_a_page(node: OneNode) -> None:
-    """A thousand keys are shown at once, and no more than that are deleted at once."""
+def test_listings_and_batch_deletes_are_limited_to_1000_keys(node: OneNode) -> None:
     s3, bucket = node.owner, node.bucket()
     keys = ["0/", *(f"0/{number}" for number in range(1000)), "1999", "1999#", "1999+", "2000"]
 
@@ -183,7 +184,7 @@ def test_more_than_a_page(node: OneNode) -> None:
     named = [{"Key": key} for key in keys]
     status, _ = refused(s3.delete_objects, Bucket=bucket, Delete={"Objects": named[:1001]})
     assert status == 400
-    for _ in range(2):  # what is gone is deleted as well
+    for _ in range(2):  # deleting a missing key succeeds
         answer = s3.delete_objects(Bucket=bucket, Delete={"Objects": named[:1000]})
         assert (len(answer["Deleted"]), "Errors" in answer) == (1000, False)
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 5

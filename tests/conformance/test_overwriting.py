@@ -1,4 +1,4 @@
-"""Whoever reads or writes while another writes sees one whole object or the other, never something between."""
+"""Writes are atomic: a concurrent reader or writer sees the old object or the new one, never a mixture."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def url_of(signer: Any, bucket: str, **said: Any) -> str:
 
 
 @SIZES
-def test_a_reader_goes_on_with_the_object_that_it_opened(s3: Any, bucket: str, size: int) -> None:
+def test_download_continues_after_overwrite(s3: Any, bucket: str, size: int) -> None:
     s3.put_object(Bucket=bucket, Key="k", Body=b"a" * size)
     reader = s3.get_object(Bucket=bucket, Key="k")["Body"]
     begin = reader.read(1000)
@@ -38,7 +38,7 @@ def test_a_reader_goes_on_with_the_object_that_it_opened(s3: Any, bucket: str, s
 
 
 @SIZES
-def test_an_upload_shows_when_it_is_whole(s3: Any, signer: Any, bucket: str, size: int) -> None:
+def test_upload_is_invisible_until_finished(s3: Any, signer: Any, bucket: str, size: int) -> None:
     s3.put_object(Bucket=bucket, Key="k", Body=b"a" * size)
     with half_sent(url_of(signer, bucket), b"b" * size) as status:
         assert content(s3, bucket) == b"a" * size
@@ -46,13 +46,13 @@ def test_an_upload_shows_when_it_is_whole(s3: Any, signer: Any, bucket: str, siz
 
 
 @SIZES
-def test_the_upload_that_ends_last_stays(s3: Any, signer: Any, bucket: str, size: int) -> None:
+def test_last_upload_to_finish_wins(s3: Any, signer: Any, bucket: str, size: int) -> None:
     with half_sent(url_of(signer, bucket), b"b" * size) as status:
         s3.put_object(Bucket=bucket, Key="k", Body=b"a" * size)
     assert (status, content(s3, bucket)) == ([200], b"b" * size)
 
 
-def test_an_upload_whose_condition_ends_under_way_fails(s3: Any, signer: Any, bucket: str) -> None:
+def test_upload_fails_if_condition_stops_holding(s3: Any, signer: Any, bucket: str) -> None:
     etag = s3.put_object(Bucket=bucket, Key="k", Body=b"a")["ETag"]
     url = url_of(signer, bucket, IfMatch=etag)
     with half_sent(url, b"c" * MIB, {"If-Match": etag}) as status:
@@ -60,14 +60,14 @@ def test_an_upload_whose_condition_ends_under_way_fails(s3: Any, signer: Any, bu
     assert (status, content(s3, bucket)) == ([412], b"b")
 
 
-def test_an_upload_into_a_bucket_that_goes_fails(s3: Any, signer: Any, bucket: str) -> None:
+def test_upload_fails_if_bucket_is_deleted(s3: Any, signer: Any, bucket: str) -> None:
     with half_sent(url_of(signer, bucket), b"a" * MIB) as status:
         s3.delete_bucket(Bucket=bucket)
     assert status == [404]
     assert refused(s3.get_object, Bucket=bucket, Key="k") == (404, "NoSuchBucket")
 
 
-def test_parts_show_when_the_upload_is_complete(s3: Any, bucket: str) -> None:
+def test_parts_are_invisible_until_completion(s3: Any, bucket: str) -> None:
     s3.put_object(Bucket=bucket, Key="k", Body=b"a")
     upload = Upload(s3, bucket)
     upload.send(1, b"b")
@@ -76,7 +76,7 @@ def test_parts_show_when_the_upload_is_complete(s3: Any, bucket: str) -> None:
     assert content(s3, bucket) == b"a"
 
 
-def test_the_part_that_ends_last_counts(s3: Any, signer: Any, bucket: str) -> None:
+def test_last_part_to_finish_wins(s3: Any, signer: Any, bucket: str) -> None:
     upload = Upload(s3, bucket)
     url = signer.generate_presigned_url("upload_part", {**upload.name, "PartNumber": 1})
     with half_sent(url, b"slow") as status:

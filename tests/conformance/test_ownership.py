@@ -1,4 +1,4 @@
-"""Object ownership: who owns what others write, and whether lists may be given at all."""
+"""Object Ownership settings."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def ownership(s3: Any, bucket: str) -> str:
 
 
 def writes(client: Any, bucket: str) -> dict[str, Callable[..., Json]]:
-    """Each way to write the key `k`; with who owns it then."""
+    """Returns a function for each way to write the key `k`. Each returns the resulting owner."""
     name = {"Bucket": bucket, "Key": "k"}
 
     def put(**said: str) -> Json:
@@ -54,7 +54,7 @@ def writes(client: Any, bucket: str) -> dict[str, Callable[..., Json]]:
         ("ObjectWriter", {"": False, FULL: False, "private": False}),
     ],
 )
-def test_who_owns_what_others_write(
+def test_owner_of_cross_account_writes(
     node: OneNode,
     s3: Any,
     way: str,
@@ -84,7 +84,7 @@ def test_who_owns_what_others_write(
             call(**name, ACL="private")
 
 
-def test_lists_cannot_be_switched_off_while_they_grant(node: OneNode, s3: Any) -> None:
+def test_acls_cannot_be_disabled_while_they_grant_access(node: OneNode, s3: Any) -> None:
     bucket = node.bucket_with_lists("public-read")
     rules = {"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}
     asked = {"Bucket": bucket, "OwnershipControls": rules}
@@ -94,7 +94,7 @@ def test_lists_cannot_be_switched_off_while_they_grant(node: OneNode, s3: Any) -
     s3.put_bucket_ownership_controls(**asked)
 
 
-def test_controls_that_were_deleted(s3: Any, bucket: str) -> None:
+def test_delete_ownership_controls(s3: Any, bucket: str) -> None:
     set_ownership(s3, bucket, "BucketOwnerEnforced")
     for _ in range(2):
         s3.delete_bucket_ownership_controls(Bucket=bucket)

@@ -1,4 +1,4 @@
-"""Bucket policies: what they let others do, by name, by tag, by header, and what their owner may always do."""
+"""Bucket policies and their conditions."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ CUSTOMER_KEY: Json = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 
 
 
 def allow(bucket: str, *actions: str, path: str = "", **more: Any) -> Json:
-    """To everybody; `path`: of the objects, or else the bucket and all that is in it."""
+    """Returns a statement for all principals, on the objects at `path` or else on the bucket and all objects."""
     arn = f"arn:aws:s3:::{bucket}"
     resources = [f"{arn}/{path}"] if path else [arn, f"{arn}/*"]
     found = {"Effect": "Allow", "Principal": {"AWS": "*"}, "Action": actions, "Resource": resources}
@@ -34,7 +34,7 @@ def set_policy(s3: Any, bucket: str, statements: Sequence[Json]) -> str:
     return text
 
 
-def test_a_policy_is_kept_as_written(s3: Any, bucket: str) -> None:
+def test_policy_text_is_stored_unchanged(s3: Any, bucket: str) -> None:
     text = set_policy(s3, bucket, [allow(bucket, "s3:ListBucket")])
     assert s3.get_bucket_policy(Bucket=bucket)["Policy"] == text
     s3.delete_bucket_policy(Bucket=bucket)
@@ -42,8 +42,8 @@ def test_a_policy_is_kept_as_written(s3: Any, bucket: str) -> None:
 
 
 @pytest.mark.parametrize("version", ["list_objects", "list_objects_v2"])
-def test_others_list(node: OneNode, s3: Any, version: str) -> None:
-    """By a policy that one bucket took over from another, too."""
+def test_policy_allows_cross_account_listing(node: OneNode, s3: Any, version: str) -> None:
+    """The second bucket gets a copy of the first one's policy."""
     first, second = node.bucket(["a"]), node.bucket(["a"])
     anywhere = ["arn:aws:s3:::*", "arn:aws:s3:::*/*"]
     set_policy(s3, first, [allow(first, "s3:ListBucket", Resource=anywhere)])
@@ -54,7 +54,7 @@ def test_others_list(node: OneNode, s3: Any, version: str) -> None:
 
 
 @pytest.mark.parametrize("version", ["list_objects", "list_objects_v2"])
-def test_a_policy_denies_what_a_list_grants(node: OneNode, s3: Any, version: str) -> None:
+def test_policy_deny_overrides_acl(node: OneNode, s3: Any, version: str) -> None:
     bucket = node.bucket_with_lists("authenticated-read")
     call = getattr(node.other, version)
     call(Bucket=bucket)
@@ -62,7 +62,7 @@ def test_a_policy_denies_what_a_list_grants(node: OneNode, s3: Any, version: str
     assert refused(call, Bucket=bucket) == DENIED
 
 
-def test_an_owner_cannot_lock_itself_out(node: OneNode, s3: Any, bucket: str) -> None:
+def test_account_owner_cannot_be_locked_out(node: OneNode, s3: Any, bucket: str) -> None:
     actions = [f"s3:{verb}BucketPolicy" for verb in ("Put", "Get", "Delete")]
     text = set_policy(s3, bucket, [deny(bucket, *actions)])
     user = node.user("owner")
@@ -74,7 +74,7 @@ def test_an_owner_cannot_lock_itself_out(node: OneNode, s3: Any, bucket: str) ->
     s3.put_bucket_policy(Bucket=bucket, Policy=text)
 
 
-def test_uploads_in_parts_by_others(node: OneNode, s3: Any, bucket: str) -> None:
+def test_cross_account_multipart_upload(node: OneNode, s3: Any, bucket: str) -> None:
     upload = {"Bucket": bucket, "Key": "k"}
     assert refused(node.other.create_multipart_upload, **upload) == DENIED
     set_policy(s3, bucket, [allow(bucket, "s3:PutObject", Resource=f"arn:aws:s3:::{bucket}")])
@@ -85,14 +85,14 @@ def test_uploads_in_parts_by_others(node: OneNode, s3: Any, bucket: str) -> None
     in_parts(s3, bucket, "k", b"2")
 
 
-def test_a_missing_key_shows_where_it_could_be_listed(node: OneNode, s3: Any, bucket: str) -> None:
+def test_missing_key_is_404_only_with_list_permission(node: OneNode, s3: Any, bucket: str) -> None:
     condition = {"StringLike": {"s3:prefix": "public/*"}}
     set_policy(s3, bucket, [allow(bucket, "s3:ListBucket", Condition=condition)])
     for key, status in (("public/object", 404), ("private/object", 403)):
         assert refused(node.other.head_object, Bucket=bucket, Key=key)[0] == status
 
 
-def test_a_missing_key_is_not_shown_by_its_range(node: OneNode, s3: Any, bucket: str) -> None:
+def test_if_range_does_not_reveal_missing_key(node: OneNode, s3: Any, bucket: str) -> None:
     set_policy(s3, bucket, [allow(bucket, "s3:GetObject")])
     client = node.client("other")
     client.meta.events.register(
@@ -103,7 +103,7 @@ def test_a_missing_key_is_not_shown_by_its_range(node: OneNode, s3: Any, bucket:
 
 
 # ---- tags --------------------------------------------------------------------------------------------
-def test_tags_of_others(node: OneNode, s3: Any) -> None:
+def test_tagging_permissions(node: OneNode, s3: Any) -> None:
     bucket = node.bucket(["k"])
     name, tags = {"Bucket": bucket, "Key": "k"}, [{"Key": "a", "Value": "1"}]
     set_policy(s3, bucket, [allow(bucket, "s3:PutObjectTagging", path="k")])
@@ -118,7 +118,7 @@ def test_tags_of_others(node: OneNode, s3: Any) -> None:
 
 
 @pytest.mark.parametrize("call", ["get_object", "get_object_tagging", "get_object_acl"])
-def test_what_a_tag_opens(node: OneNode, s3: Any, call: str) -> None:
+def test_existing_object_tag_condition(node: OneNode, s3: Any, call: str) -> None:
     action = "s3:" + "".join(word.title() for word in call.split("_"))
     calls = ("get_object", "get_object_tagging", "get_object_acl")
     tags = {"open": "security=public&foo=bar", "closed": "security=private", "other": "x=public"}
@@ -135,7 +135,7 @@ def test_what_a_tag_opens(node: OneNode, s3: Any, call: str) -> None:
             assert refused(getattr(node.other, other), Bucket=bucket, Key="open") == DENIED
 
 
-def test_a_tag_is_looked_at_before_it_changes(node: OneNode, s3: Any, bucket: str) -> None:
+def test_tag_condition_uses_tags_before_the_change(node: OneNode, s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"", Tagging="security=public")
     condition = {"StringEquals": {"s3:ExistingObjectTag/security": "public"}}
@@ -148,7 +148,7 @@ def test_a_tag_is_looked_at_before_it_changes(node: OneNode, s3: Any, bucket: st
             assert refused(node.other.put_object_tagging, **name, Tagging=tagging) == DENIED
 
 
-def test_tags_that_a_write_has_to_bring(node: OneNode, s3: Any, bucket: str) -> None:
+def test_request_object_tag_condition(node: OneNode, s3: Any, bucket: str) -> None:
     condition = {"StringEquals": {"s3:RequestObjectTag/security": "public"}}
     both = ("s3:PutObject", "s3:PutObjectTagging")
     set_policy(s3, bucket, [allow(bucket, *both, Condition=condition)])
@@ -159,7 +159,7 @@ def test_tags_that_a_write_has_to_bring(node: OneNode, s3: Any, bucket: str) -> 
 
 
 # ---- headers -----------------------------------------------------------------------------------------
-def test_copies_of_others(node: OneNode, s3: Any) -> None:
+def test_copy_conditions(node: OneNode, s3: Any) -> None:
     source, target = node.bucket(["public/a", "private/a"]), node.bucket()
     set_policy(s3, source, [allow(source, "s3:GetObject")])
     condition = {"StringLike": {"s3:x-amz-copy-source": f"{source}/public/*"}}
@@ -175,7 +175,7 @@ def test_copies_of_others(node: OneNode, s3: Any) -> None:
     assert refused(node.other.copy_object, **copy) == DENIED
 
 
-def test_parts_copied_by_others(node: OneNode, s3: Any) -> None:
+def test_cross_account_part_copy(node: OneNode, s3: Any) -> None:
     source, mine = node.bucket(["public/a", "private/a"]), node.new_name()
     set_policy(s3, source, [allow(source, "s3:GetObject", path="public/*")])
     node.other.create_bucket(Bucket=mine)
@@ -187,7 +187,7 @@ def test_parts_copied_by_others(node: OneNode, s3: Any) -> None:
     assert node.other.get_object(Bucket=mine, Key="k")["Body"].read() == b"public/a"
 
 
-def test_lists_that_a_write_must_not_bring(node: OneNode, s3: Any) -> None:
+def test_acl_condition(node: OneNode, s3: Any) -> None:
     bucket = node.bucket_with_lists()
     both = ("s3:PutObject", "s3:PutObjectAcl")
     public = {"StringLike": {"s3:x-amz-acl": "public*"}}
@@ -199,8 +199,8 @@ def test_lists_that_a_write_must_not_bring(node: OneNode, s3: Any) -> None:
 
 
 @pytest.mark.parametrize("there", [False, True])
-def test_a_list_takes_a_permission_of_its_own(node: OneNode, s3: Any, there: bool) -> None:
-    """Also where the key is new, and who writes it may see that."""
+def test_put_with_acl_requires_put_object_acl(node: OneNode, s3: Any, there: bool) -> None:
+    """This holds even if the key is new and the writer may list the bucket."""
     bucket = node.bucket_with_lists()
     set_policy(s3, bucket, [allow(bucket, "s3:PutObject", "s3:ListBucket")])
     put = {"Bucket": bucket, "Key": "k", "Body": b""}
@@ -209,7 +209,7 @@ def test_a_list_takes_a_permission_of_its_own(node: OneNode, s3: Any, there: boo
     assert refused(node.other.put_object, **put, ACL="public-read") == DENIED
 
 
-def test_grants_that_a_write_has_to_bring(node: OneNode, s3: Any) -> None:
+def test_grant_condition(node: OneNode, s3: Any) -> None:
     bucket, free = node.bucket_with_lists(), node.bucket_with_lists()
     mine, other = (client.list_buckets()["Owner"]["ID"] for client in (s3, node.other))
     both = ("s3:PutObject", "s3:PutObjectAcl")
@@ -227,8 +227,8 @@ def test_grants_that_a_write_has_to_bring(node: OneNode, s3: Any) -> None:
     assert grant["Grantee"]["ID"] == other
 
 
-def test_referers(node: OneNode, s3: Any) -> None:
-    """With IfExists, who says nothing passes as well."""
+def test_referer_condition(node: OneNode, s3: Any) -> None:
+    """With IfExists, a request without a Referer is allowed too."""
     bucket = node.bucket(["k"])
     condition = {"StringLikeIfExists": {"aws:Referer": "http://www.example.com/*"}}
     set_policy(s3, bucket, [allow(bucket, "s3:GetObject", Condition=condition)])
@@ -265,7 +265,7 @@ def test_referers(node: OneNode, s3: Any) -> None:
         ),
     ],
 )
-def test_encryption_that_a_write_has_to_ask_for(
+def test_encryption_conditions(
     s3: Any, bucket: str, conditions: list[Json], wrong: list[Json], right: Json
 ) -> None:
     set_policy(s3, bucket, [deny(bucket, "s3:PutObject", Condition=one) for one in conditions])

@@ -1,4 +1,4 @@
-"""What is public, and the block that keeps buckets from becoming it."""
+"""Bucket policy status and Block Public Access."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def is_public(s3: Any, bucket: str) -> bool:
 @pytest.mark.parametrize(
     ("acl", "public"), [("private", False), ("public-read", True), ("authenticated-read", True)]
 )
-def test_lists_make_a_bucket_public(node: OneNode, s3: Any, acl: str, public: bool) -> None:
+def test_acls_make_a_bucket_public(node: OneNode, s3: Any, acl: str, public: bool) -> None:
     assert is_public(s3, node.bucket_with_lists(acl)) == public
 
 
@@ -42,7 +42,7 @@ def test_policies_make_a_bucket_public(node: OneNode, s3: Any, bucket: str) -> N
         assert is_public(s3, bucket) == public
 
 
-def test_nobody_is_allowed_by_not_being_named(node: OneNode, s3: Any, bucket: str) -> None:
+def test_allow_with_not_principal_is_rejected(node: OneNode, s3: Any, bucket: str) -> None:
     statement = allow(bucket, "s3:ListBucket")
     statement["NotPrincipal"] = {"AWS": f"arn:aws:iam::{node.account_ids['other']}:root"}
     del statement["Principal"]
@@ -50,7 +50,7 @@ def test_nobody_is_allowed_by_not_being_named(node: OneNode, s3: Any, bucket: st
     assert wrong == (400, "MalformedPolicy")
 
 
-def test_the_block_is_kept(s3: Any, bucket: str) -> None:
+def test_public_access_block_round_trip(s3: Any, bucket: str) -> None:
     missing = (404, "NoSuchPublicAccessBlockConfiguration")
     s3.delete_public_access_block(Bucket=bucket)
     assert refused(s3.get_public_access_block, Bucket=bucket) == missing
@@ -65,7 +65,7 @@ def test_the_block_is_kept(s3: Any, bucket: str) -> None:
 
 
 @pytest.mark.parametrize("acl", ["public-read", "public-read-write", "authenticated-read"])
-def test_public_lists_are_blocked(node: OneNode, s3: Any, acl: str) -> None:
+def test_public_acls_are_blocked(node: OneNode, s3: Any, acl: str) -> None:
     bucket = node.bucket_with_lists()
     block(s3, bucket, "BlockPublicAcls")
     assert refused(s3.put_bucket_acl, Bucket=bucket, ACL=acl) == DENIED
@@ -91,7 +91,7 @@ def test_public_buckets_are_restricted(node: OneNode, s3: Any) -> None:
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"k"
 
 
-def test_public_lists_are_ignored(node: OneNode, s3: Any) -> None:
+def test_public_acls_are_ignored(node: OneNode, s3: Any) -> None:
     bucket = node.bucket_with_lists("public-read")
     s3.put_object(Bucket=bucket, Key="k", Body=b"content", ACL="public-read")
     node.other.list_objects(Bucket=bucket)

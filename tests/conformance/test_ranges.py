@@ -1,4 +1,4 @@
-"""Parts of an object that are asked for by range."""
+"""Range requests."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ def test_ranges(s3: Any, bucket: str, size: int, asked: str, start: int, end: in
     assert got["ResponseMetadata"]["HTTPStatusCode"] == 206
 
 
-def test_the_last_bytes_of_an_empty_object(s3: Any, bucket: str) -> None:
-    """Those who read a file's footer ask for them."""
+def test_suffix_range_of_empty_object(s3: Any, bucket: str) -> None:
+    """Clients that read a file's footer send suffix ranges."""
     s3.put_object(Bucket=bucket, Key="k", Body=b"")
     asked = {"Bucket": bucket, "Key": "k", "Range": "bytes=-8"}
     for call in (s3.get_object, s3.head_object):
@@ -42,7 +42,7 @@ def test_the_last_bytes_of_an_empty_object(s3: Any, bucket: str) -> None:
 
 
 @pytest.mark.parametrize("size", [0, 11])
-def test_ranges_behind_the_end(s3: Any, bucket: str, size: int) -> None:
+def test_range_past_the_end_is_rejected(s3: Any, bucket: str, size: int) -> None:
     s3.put_object(Bucket=bucket, Key="k", Body=bytes(size))
     asked = {"Bucket": bucket, "Key": "k", "Range": "bytes=40-50"}
     assert refused(s3.get_object, **asked) == (416, "InvalidRange")

@@ -1,4 +1,4 @@
-"""Roles that are taken on: what a session may do by the role's policy, its own, and the bucket's."""
+"""AssumeRole: how role, session and bucket policies combine."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ BOTH = [*PUT, *GET]
 
 
 class Stage:
-    """A bucket of an account, and a role of the account that anybody may take on."""
+    """A bucket and a role that any principal may assume, in the same account."""
 
     def __init__(self, world: S3TestServer, keys: tuple[str, str]) -> None:
         self._world, self._keys = world, keys
@@ -34,7 +34,7 @@ class Stage:
         )
 
     def taken_on(self, **said: str) -> Any:
-        """The S3 client of a session."""
+        """Assumes the role and returns the session's S3 client."""
         sts = self._world.client("sts", *self._keys)
         found = sts.assume_role(RoleArn=self.role, RoleSessionName="session", **said)["Credentials"]
         names = ("AccessKeyId", "SecretAccessKey", "SessionToken")
@@ -61,7 +61,7 @@ def stage(world: S3TestServer, keys: tuple[str, str]) -> Iterator[Stage]:
 
 
 @pytest.mark.parametrize("effect", ["Allow", "Deny", ""])
-def test_a_role_opens_what_its_policy_allows(stage: Stage, effect: str) -> None:
+def test_session_has_role_permissions(stage: Stage, effect: str) -> None:
     if effect:
         stage.role_may(effect, ALL)
     session, name = stage.taken_on(), {"Bucket": f"{stage.bucket}-2"}
@@ -73,7 +73,9 @@ def test_a_role_opens_what_its_policy_allows(stage: Stage, effect: str) -> None:
 
 
 @pytest.mark.parametrize(("actions", "status"), [(GET, 403), ([*GET, "s3:ListBucket"], 404)])
-def test_a_missing_key_shows_to_who_may_list(stage: Stage, actions: list[str], status: int) -> None:
+def test_missing_key_is_404_only_with_list_permission(
+    stage: Stage, actions: list[str], status: int
+) -> None:
     stage.role_may("Allow", actions)
     assert refused(stage.taken_on().head_object, Bucket=stage.bucket, Key="k")[0] == status
 
@@ -94,7 +96,7 @@ def test_a_missing_key_shows_to_who_may_list(stage: Stage, actions: list[str], s
         (("Allow", ALL), ("Allow", PUT), ("Deny", "session", BOTH), False, False),
     ],
 )
-def test_a_session_that_is_narrowed(
+def test_session_policy_limits_permissions(
     stage: Stage, role: Any, session: Any, bucket: Any, puts: bool, gets: bool
 ) -> None:
     stage.owner.put_object(Bucket=stage.bucket, Key="k", Body=b"content")

@@ -1,4 +1,4 @@
-"""Tags of buckets and objects, and what they may be."""
+"""Bucket and object tags."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ def tags(*pairs: tuple[str, str]) -> list[dict[str, str]]:
 
 
 def numbered(count: int, name: int = 1, value: int = 1) -> list[dict[str, str]]:
-    """`count` tags whose names and values have these lengths."""
+    """Returns `count` tags whose keys and values have the given lengths."""
     return tags(*[(str(n) + "n" * (name - 1), str(n) + "v" * (value - 1)) for n in range(count)])
 
 
-def test_tags_of_a_bucket(s3: Any, bucket: str) -> None:
+def test_bucket_tags(s3: Any, bucket: str) -> None:
     assert refused(s3.get_bucket_tagging, Bucket=bucket) == (404, "NoSuchTagSet")
     s3.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": tags(("Hello", "World"))})
     assert s3.get_bucket_tagging(Bucket=bucket)["TagSet"] == tags(("Hello", "World"))
@@ -27,7 +27,7 @@ def test_tags_of_a_bucket(s3: Any, bucket: str) -> None:
     assert refused(s3.get_bucket_tagging, Bucket=bucket) == (404, "NoSuchTagSet")
 
 
-def test_tags_of_an_object(s3: Any, bucket: str) -> None:
+def test_object_tags(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"")
     for them in (numbered(2), tags(("other", "1")), numbered(10), numbered(10, 128, 256)):
@@ -39,8 +39,7 @@ def test_tags_of_an_object(s3: Any, bucket: str) -> None:
     assert s3.get_object_tagging(**name)["TagSet"] == []
 
 
-def test_tags_of_versions(s3: Any, bucket: str) -> None:
-    """The answers name the version, which may not be the one that a client had in mind."""
+def test_tagging_responses_name_the_version(s3: Any, bucket: str) -> None:
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     name = {"Bucket": bucket, "Key": "k"}
     older, newer = (s3.put_object(**name, Body=b"")["VersionId"] for _ in range(2))
@@ -60,14 +59,14 @@ def test_tags_of_versions(s3: Any, bucket: str) -> None:
     ],
     ids=["11", "name", "value"],
 )
-def test_tags_that_are_refused(s3: Any, bucket: str, them: list[dict[str, str]], code: str) -> None:
+def test_invalid_tags(s3: Any, bucket: str, them: list[dict[str, str]], code: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"")
     assert refused(s3.put_object_tagging, **name, Tagging={"TagSet": them}) == (400, code)
     assert s3.get_object_tagging(**name)["TagSet"] == []
 
 
-def test_tags_that_come_with_the_object(s3: Any, bucket: str) -> None:
+def test_tags_set_at_upload(s3: Any, bucket: str) -> None:
     s3.put_object(Bucket=bucket, Key="whole", Body=b"", Tagging="foo=bar&bar")
     upload = Upload(s3, bucket, "parts", Tagging="Hello=World&foo=bar")
     upload.send(1, b"1")

@@ -1,4 +1,4 @@
-"""Versions: each stays what it was until it is deleted by its id, and the list tells them newest first."""
+"""Object versioning."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from tests.conformance.one_node import OneNode, refused
 from tests.conformance.uploads import PART, Json, in_parts, noise
 
-Version = tuple[str, bytes]  # its id and its content
+Version = tuple[str, bytes]  # version ID and content
 
 
 def set_versioning(s3: Any, bucket: str, state: str) -> None:
@@ -25,7 +25,7 @@ def versioned(s3: Any, bucket: str) -> str:
 
 
 def written(s3: Any, bucket: str, key: str, count: int) -> list[Version]:
-    """Oldest first."""
+    """Writes `count` versions and returns them, oldest first."""
     contents = [f"{key} {number}".encode() for number in range(count)]
     return [
         (s3.put_object(Bucket=bucket, Key=key, Body=data)["VersionId"], data) for data in contents
@@ -33,7 +33,7 @@ def written(s3: Any, bucket: str, key: str, count: int) -> list[Version]:
 
 
 def listed(s3: Any, bucket: str) -> tuple[list[Json], list[Json]]:
-    """(versions, delete markers), newest first."""
+    """Returns the versions and the delete markers, newest first."""
     answer = s3.list_object_versions(Bucket=bucket)
     return answer.get("Versions", []), answer.get("DeleteMarkers", [])
 
@@ -46,7 +46,7 @@ def check(s3: Any, bucket: str, key: str, expected: Sequence[Version]) -> None:
         assert (got["VersionId"], got["Body"].read()) == (version, data)
 
 
-def test_states(s3: Any, bucket: str) -> None:
+def test_versioning_states(s3: Any, bucket: str) -> None:
     assert "Status" not in s3.get_bucket_versioning(Bucket=bucket)
     for state in ("Suspended", "Enabled", "Enabled", "Suspended"):
         set_versioning(s3, bucket, state)
@@ -55,7 +55,9 @@ def test_states(s3: Any, bucket: str) -> None:
 
 @pytest.mark.parametrize("key", ["k", "_k", "_", ":", " "])
 @pytest.mark.parametrize("places", [(-1,) * 5, (0,) * 5, (1, 1, 1, 1, 0), (4, 3, 0, 1, 0)])
-def test_versions_go_one_by_one(s3: Any, versioned: str, key: str, places: tuple[int, ...]) -> None:
+def test_delete_versions_in_any_order(
+    s3: Any, versioned: str, key: str, places: tuple[int, ...]
+) -> None:
     left = written(s3, versioned, key, 5)
     check(s3, versioned, key, left)
     for place in places:
@@ -65,7 +67,7 @@ def test_versions_go_one_by_one(s3: Any, versioned: str, key: str, places: tuple
     s3.delete_bucket(Bucket=versioned)
 
 
-def test_the_current_version_goes(s3: Any, versioned: str) -> None:
+def test_delete_current_version(s3: Any, versioned: str) -> None:
     name = {"Bucket": versioned, "Key": "k"}
     *left, (last, _) = written(s3, versioned, "k", 3)
     s3.delete_object(**name, VersionId=last)
@@ -77,7 +79,7 @@ def test_the_current_version_goes(s3: Any, versioned: str) -> None:
     assert (len(versions), [one["VersionId"] for one in markers]) == (2, [gone["VersionId"]])
 
 
-def test_markers_pile_up(s3: Any, versioned: str) -> None:
+def test_delete_markers_accumulate(s3: Any, versioned: str) -> None:
     written(s3, versioned, "k", 1)
     for _ in range(3):
         s3.delete_object(Bucket=versioned, Key="k")
@@ -85,7 +87,7 @@ def test_markers_pile_up(s3: Any, versioned: str) -> None:
     assert (len(versions), len(markers)) == (1, 3)
 
 
-def test_versions_of_uploads_in_parts(s3: Any, versioned: str) -> None:
+def test_multipart_uploads_create_versions(s3: Any, versioned: str) -> None:
     contents = [noise(PART, seed) + bytes([seed]) for seed in range(3)]
     expected = [
         (in_parts(s3, versioned, "k", data[:PART], data[PART:])["VersionId"], data)
@@ -103,7 +105,7 @@ def test_versions_of_two_keys(s3: Any, versioned: str) -> None:
 
 
 @pytest.mark.parametrize("upload", ["whole", "in parts"])
-def test_only_a_versioned_bucket_tells_an_id(node: OneNode, s3: Any, upload: str) -> None:
+def test_version_id_is_returned_only_when_enabled(node: OneNode, s3: Any, upload: str) -> None:
     ids = {}
     for state in ("Enabled", "Suspended", ""):
         bucket = node.bucket()
@@ -121,7 +123,7 @@ def test_only_a_versioned_bucket_tells_an_id(node: OneNode, s3: Any, upload: str
 
 
 # ---- the null version --------------------------------------------------------------------------------
-def test_what_was_there_before_is_the_null_version(s3: Any, bucket: str) -> None:
+def test_existing_object_becomes_null_version(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"before")
     set_versioning(s3, bucket, "Enabled")
@@ -190,8 +192,8 @@ def test_a_copy_outlives_the_null_version(node: OneNode, s3: Any, versioned: str
         assert s3.get_object(Bucket=bucket, Key=key)["Body"].read() == b"null"
 
 
-# ---- many at once ------------------------------------------------------------------------------------
-def test_deleting_versions_together_and_again(s3: Any, versioned: str) -> None:
+# ---- batches and concurrency ----
+def test_batch_delete_of_versions_is_idempotent(s3: Any, versioned: str) -> None:
     objects = [{"Key": "k", "VersionId": id} for id, _ in written(s3, versioned, "k", 2)]
     marker = s3.delete_object(Bucket=versioned, Key="k")["VersionId"]
     objects.append({"Key": "k", "VersionId": marker})
@@ -201,14 +203,14 @@ def test_deleting_versions_together_and_again(s3: Any, versioned: str) -> None:
         assert listed(s3, versioned) == ([], [])
 
 
-def test_a_marker_made_by_deleting_together(s3: Any, versioned: str) -> None:
+def test_batch_delete_creates_delete_marker(s3: Any, versioned: str) -> None:
     (gone,) = s3.delete_objects(Bucket=versioned, Delete={"Objects": [{"Key": "k"}]})["Deleted"]
     _, (marker,) = listed(s3, versioned)
     assert gone["DeleteMarker"]
     assert (marker["Key"], marker["VersionId"]) == ("k", gone["DeleteMarkerVersionId"])
 
 
-def test_versions_written_and_deleted_at_the_same_time(s3: Any, versioned: str) -> None:
+def test_concurrent_puts_and_version_deletes(s3: Any, versioned: str) -> None:
     def put(number: int) -> str:
         answer = s3.put_object(Bucket=versioned, Key="k", Body=str(number).encode())
         return str(answer["VersionId"])
@@ -232,7 +234,7 @@ def test_versions_written_and_deleted_at_the_same_time(s3: Any, versioned: str) 
 
 # ---- access control lists ----------------------------------------------------------------------------
 @pytest.mark.parametrize("by_id", [True, False])
-def test_each_version_has_a_list_of_its_own(node: OneNode, s3: Any, by_id: bool) -> None:
+def test_each_version_has_its_own_acl(node: OneNode, s3: Any, by_id: bool) -> None:
     bucket = node.bucket_with_lists()
     set_versioning(s3, bucket, "Enabled")
     versions = written(s3, bucket, "k", 3)
@@ -257,11 +259,9 @@ def test_each_version_has_a_list_of_its_own(node: OneNode, s3: Any, by_id: bool)
     assert permissions() == private
 
 
-# ---- what is told of a marker ------------------------------------------------------------------------
+# ---- delete marker headers ----
 @pytest.mark.parametrize("state", ["Enabled", "Suspended"])
-def test_a_look_at_a_deleted_object_tells_of_the_marker(
-    s3: Any, versioned: str, state: str
-) -> None:
+def test_head_of_deleted_object_reports_delete_marker(s3: Any, versioned: str, state: str) -> None:
     name = {"Bucket": versioned, "Key": "k"}
     s3.put_object(**name, Body=b"")
     set_versioning(s3, versioned, state)

@@ -1,4 +1,4 @@
-"""Uploads as the tests speak of them: in parts, and such as are still under way."""
+"""Helpers for multipart uploads and unfinished uploads."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 MIB = 1024 * 1024
-PART = 5 * MIB  # the least that a part may have, but for the last
+PART = 5 * MIB  # the minimum size of every part but the last
 
 Json = dict[str, Any]
 
@@ -20,7 +20,7 @@ def noise(size: int, seed: int = 1) -> bytes:
 
 
 class Upload:
-    """An upload in parts. `each` is said with every request of it, as a customer's key has to be."""
+    """A multipart upload. `each` holds parameters for all its requests, such as an SSE-C key."""
 
     def __init__(
         self, client: Any, bucket: str, key: str = "k", *, each: Json | None = None, **settings: Any
@@ -55,7 +55,7 @@ class Upload:
 
 
 def _described(number: int, answer: Json) -> Json:
-    """What the completion says of a part."""
+    """Returns the part's entry for CompleteMultipartUpload."""
     sums = {name: value for name, value in answer.items() if name.startswith("Checksum")}
     return {"PartNumber": number, "ETag": answer["ETag"], **sums}
 
@@ -68,7 +68,7 @@ def in_parts(
     on_completion: Json | None = None,
     **settings: Any,
 ) -> Json:
-    """The answer to the completion of an upload of these parts."""
+    """Uploads the parts and returns the response to CompleteMultipartUpload."""
     upload = Upload(client, bucket, key, **settings)
     summed = {n: value for n, value in settings.items() if n == "ChecksumAlgorithm"}
     for number, data in enumerate(parts, 1):
@@ -80,7 +80,7 @@ def in_parts(
 def half_sent(
     url: str, data: bytes, headers: Mapping[str, str] | None = None
 ) -> Iterator[list[int]]:
-    """A PUT to a signed URL whose last byte leaves when the block ends; then the list has its status."""
+    """Starts a PUT to a presigned URL. Sends its last byte when the block ends, and appends the status to the list."""
     to = urlsplit(url)
     connection = http.client.HTTPConnection(to.hostname or "", to.port, timeout=30)
     connection.putrequest("PUT", f"{to.path}?{to.query}")

@@ -1,4 +1,4 @@
-"""The S3 face on a port of the loopback, and three who ask it: root, a user who may do nothing, and nobody."""
+"""A server for each test module, and clients for root, a user without permissions and anonymous requests."""
 
 from __future__ import annotations
 

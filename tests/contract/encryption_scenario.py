@@ -1,4 +1,4 @@
-"""Encryption as clients ask for it; told to the store in memory and to a running cluster alike."""
+"""An encryption scenario that runs against both the test server and a real cluster."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def customer(key: bytes, prefix: str = "") -> dict[str, Any]:
 
 
 def tell(s3: Any, other: Any, bucket: str) -> None:
-    """`other`: a client of the same store, at another node where there is one."""
+    """Runs the scenario. `other` is a second client, preferably of another node."""
     for size in (0, 1, 1000, len(DATA)):
         at = {"Bucket": bucket, "Key": f"s3-{size}"}
         put = s3.put_object(**at, Body=DATA[:size], ServerSideEncryption="AES256")

@@ -1,4 +1,4 @@
-"""What a client relies on who locks objects; told to the store in memory and to a running cluster alike."""
+"""An Object Lock scenario that runs against both the test server and a real cluster."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.contract.versioning_scenario import refused
 
 
 def tell(s3: Any, other: Any, bucket: str) -> None:
-    """`other`: a client of the same store, at another node where there is one."""
+    """Runs the scenario. `other` is a second client, preferably of another node."""
 
     def is_refused(call: Any, **arguments: Any) -> tuple[str, int]:
         return refused(call, **arguments)[:2]
@@ -41,7 +41,7 @@ def tell(s3: Any, other: Any, bucket: str) -> None:
     s3.put_object_legal_hold(**named, LegalHold={"Status": "OFF"})
     other.delete_object(**named)
 
-    # Retentions: of the bucket, of the object, changed and bypassed.
+    # Retention: the bucket's default, changes and bypass.
     rule = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 2}}
     s3.put_object_lock_configuration(**name, ObjectLockConfiguration=enabled | {"Rule": rule})
     found = s3.get_object_lock_configuration(**name)["ObjectLockConfiguration"]
@@ -62,7 +62,7 @@ def tell(s3: Any, other: Any, bucket: str) -> None:
     assert is_refused(s3.delete_object, **named) == ("AccessDenied", 403)
     other.delete_object(**named, BypassGovernanceRetention=True)
 
-    # What comes with the object, whole, copied or in parts.
+    # Protection set by PutObject, CopyObject and a multipart upload.
     until = now + timedelta(days=1)
     lock = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": until}
     ids = [s3.put_object(**at, Body=b"1", **lock)["VersionId"]]

@@ -1,4 +1,4 @@
-"""What clients see of objects whose data a lifecycle rule has moved to another endpoint, over sockets."""
+"""How clients see objects that a lifecycle rule has transitioned to cold storage."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def restless() -> Iterator[None]:
 
 
 def until(node: OneNode, condition: Callable[[], bool]) -> None:
-    """With turns of the lifecycle's job."""
+    """Runs the lifecycle job until the condition holds."""
     end = time.monotonic() + 60
     while not condition():
         assert time.monotonic() < end
@@ -59,7 +59,7 @@ def until(node: OneNode, condition: Callable[[], bool]) -> None:
         node.server.in_loop(lifecycle.run_once())
 
 
-def test_parts_and_encryption_stay_what_they_are(node: OneNode) -> None:
+def test_transition_preserves_parts_and_encryption(node: OneNode) -> None:
     s3, at = node.owner, {"Bucket": node.bucket()}
     s3.put_bucket_lifecycle_configuration(**at, LifecycleConfiguration={"Rules": [RULE]})
     parts = {**at, "Key": "old/parts"}
@@ -82,7 +82,7 @@ def test_parts_and_encryption_stay_what_they_are(node: OneNode) -> None:
     )
 
 
-def test_a_class_is_told_wherever_s3_tells_one(node: OneNode) -> None:
+def test_storage_class_is_reported_and_object_can_be_restored(node: OneNode) -> None:
     s3, at = node.owner, {"Bucket": node.bucket()}
     for key in ("old/large", "young"):
         s3.put_object(**at, Key=key, Body=DATA, Metadata={"a": "b"}, ContentType="text/x")

@@ -1,7 +1,6 @@
-"""Each condition key that policies may name is set by some request, or refused where a Deny waits for it.
+"""Every policy condition key is either set by some request, or rejected in a Deny that could never apply.
 
-Real requests, over TLS, go through the S3, IAM and STS faces; what they are judged by is compared with the table of
-`iam.condition_keys`.
+The tests send real S3, IAM and STS requests over TLS and compare their contexts with `iam.condition_keys`.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ ANYBODY = {"Effect": "Allow", "Principal": "*", "Action": ["sts:AssumeRole", "st
 
 
 class Clients:
-    """Of one node that speaks TLS; `s3`, `iam` and `sts` are those of a user who may all."""
+    """Clients of a TLS server. `s3`, `iam` and `sts` belong to an administrator user."""
 
     def __init__(self, world: S3TestServer, ca: Path) -> None:
         self.world, self._ca = world, str(ca)
@@ -108,7 +107,7 @@ def objects(clients: Clients) -> None:
         {"IfMatch": written["ETag"]},
         *({f"Grant{kind}": "id=x"} for kind in ("Read", "ReadACP", "WriteACP", "FullControl")),
     ):
-        with suppress(ClientError):  # what is judged counts, not whether it can be done
+        with suppress(ClientError):  # only the request context matters here
             s3.put_object(**name, Body=b"x", **more)
     with suppress(ClientError):
         s3.put_bucket_acl(Bucket="asked", GrantWrite="id=x")
@@ -133,10 +132,10 @@ def identities(clients: Clients) -> None:
     clients.client("s3", *session).list_buckets()
 
 
-# What this battery has no part for; the tests that are named have.
+# Keys that other tests cover.
 ELSEWHERE = {
     "aws:multifactorauthage",  # test_sts_sessions.py
-    "aws:federatedprovider",  # the same, with an issuer
+    "aws:federatedprovider",  # test_sts_sessions.py
     "iam:passedtoservice",  # test_replication_role.py
 }
 
@@ -159,7 +158,7 @@ def test_every_key_of_the_table_is_set(clients: Clients, monkeypatch: pytest.Mon
     assert seen <= set(CONDITION_KEYS), "nobody could name it"
 
 
-def test_a_deny_that_waits_for_what_is_not_here_is_refused_by_the_keys_name() -> None:
+def test_deny_on_unsupported_key_is_rejected() -> None:
     def policy(effect: str, operator: str, key: str, **more: str) -> str:
         statement = {"Effect": effect, "Action": "s3:*", "Resource": "arn:aws:s3:::b/*", **more}
         condition = {"Condition": {operator: {key: "123456789012"}}}
@@ -170,8 +169,8 @@ def test_a_deny_that_waits_for_what_is_not_here_is_refused_by_the_keys_name() ->
     for key in never:
         with pytest.raises(MalformedPolicy, match=key):
             parse_new(policy("Deny", "StringEquals", key))
-        parse_new(policy("Deny", "StringNotEquals", key))  # which denies everybody, as at AWS
-        parse_new(policy("Allow", "StringEquals", key))  # which allows nobody
+        parse_new(policy("Deny", "StringNotEquals", key))  # denies all requests, as in AWS
+        parse_new(policy("Allow", "StringEquals", key))  # allows no request
     with pytest.raises(MalformedPolicy, match="iam:PolicyARN"):
         parse_new(policy("Deny", "ArnLike", "iam:PolicyARN", Principal="*"), PolicyKind.RESOURCE)
 
@@ -184,7 +183,7 @@ def test_a_deny_that_waits_for_what_is_not_here_is_refused_by_the_keys_name() ->
         ({"DateGreaterThan": {"s3:object-lock-retain-until-date": "2100-01-01"}}, 40_000, 5),
     ],
 )
-def test_retentions_are_what_conditions_say(
+def test_retention_conditions(
     clients: Clients, condition: dict[str, Any], denied: int, allowed: int | None
 ) -> None:
     root, name = clients.client("s3", ROOT, ROOT_SECRET), {"Bucket": "locked", "Key": "k"}
@@ -219,7 +218,7 @@ def deny(root: Any, bucket: str, condition: dict[str, Any]) -> None:
     root.put_bucket_policy(Bucket=bucket, Policy=text)
 
 
-def test_legal_holds_accounts_and_tls(clients: Clients) -> None:
+def test_legal_hold_account_and_tls_conditions(clients: Clients) -> None:
     root, name = clients.client("s3", ROOT, ROOT_SECRET), {"Bucket": "held", "Key": "k"}
     root.create_bucket(Bucket="held", ObjectLockEnabledForBucket=True)
     root.put_object(**name, Body=b"x")
@@ -239,7 +238,7 @@ def test_legal_holds_accounts_and_tls(clients: Clients) -> None:
         clients.s3.get_object(**name)
 
 
-def test_a_copys_source_is_the_same_however_it_is_written(clients: Clients) -> None:
+def test_copy_source_condition_is_normalized(clients: Clients) -> None:
     root = clients.client("s3", ROOT, ROOT_SECRET)
     root.create_bucket(Bucket="sources")
     root.put_object(Bucket="sources", Key="secret", Body=b"x")

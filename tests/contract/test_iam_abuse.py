@@ -1,6 +1,6 @@
-"""No request to IAM or STS, however wrong, gets a 500 or a trace, and no secret is told twice.
+"""No invalid IAM or STS request causes a 500, and no secret leaks after it has been issued.
 
-Every action of the table, every parameter missing, empty, too long and of a wrong type; the face is asked directly.
+For every action, each parameter is omitted, empty, too long and of the wrong type. Requests bypass the socket.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ WRONG_FORMS = (
 
 
 class Asker:
-    """Signs a form and hands it to the face; keeps what was said."""
+    """Signs requests, passes them to the ASGI application and records the responses."""
 
     def __init__(self, world: S3TestServer) -> None:
         self.world = world
@@ -89,7 +89,7 @@ class Asker:
         signed: bytes | None = None,
         anonymous: bool = False,
     ) -> tuple[int, str]:
-        """`signed`: the body that the signature is of, where it is another one."""
+        """Returns the status and body. `signed` is a different body to compute the signature from."""
         digest = hashlib.sha256(form if signed is None else signed).hexdigest()
         headers = {"host": "holdfast", "content-type": "application/x-www-form-urlencoded"}
         if not anonymous:
@@ -155,7 +155,7 @@ def good(row: Action) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("name", ACTIONS)
-async def test_an_action_asked_wrongly_in_every_way(name: str, asker: Asker) -> None:
+async def test_invalid_parameters_cause_no_server_error(name: str, asker: Asker) -> None:
     row = ACTIONS[name]
     base = good(row)
     forms = [form_of(row, base)]
@@ -172,12 +172,12 @@ async def test_an_action_asked_wrongly_in_every_way(name: str, asker: Asker) -> 
 
 
 @pytest.mark.parametrize("form", WRONG_FORMS, ids=range(len(WRONG_FORMS)))
-async def test_what_is_no_form(form: bytes, asker: Asker) -> None:
+async def test_malformed_form_is_a_client_error(form: bytes, asker: Asker) -> None:
     status, text = await asker.ask("iam", form)
     assert 400 <= status < 500, text
 
 
-async def test_a_key_made_of_the_context_cannot_ask_for_tags(asker: Asker) -> None:
+async def test_simulation_rejects_tag_key_without_name(asker: Asker) -> None:
     entry = {
         "ContextEntries.member.1.ContextKeyName": "s3:ExistingObjectTag/",
         "ContextEntries.member.1.ContextKeyValues.member.1": "x",
@@ -201,7 +201,7 @@ async def test_no_secret_is_in_logs_errors_or_metrics(asker: Asker) -> None:
         await asker.ask("iam", form_of(ACTIONS[name], {"UserName": "ann"}))
     asker.world.identities.store.reachable = False
     await asker.ask("iam", form_of(ACTIONS["CreateAccessKey"], {"UserName": "ann"}))
-    assert len(asker.secrets) == 4  # root's, the key's, the session's and its token
+    assert len(asker.secrets) == 4  # root's secret, the key's, the session's, and the session token
     told = [text for text in asker.said[first:] if "<Credentials>" not in text]
     world = asker.world
     everywhere = "\n".join((*told, repr(world.logged), str(world.metrics.requests)))
@@ -210,10 +210,8 @@ async def test_no_secret_is_in_logs_errors_or_metrics(asker: Asker) -> None:
     assert not [secret for secret in asker.secrets if secret in everywhere]
 
 
-async def test_a_body_that_does_not_end_is_given_up(
-    asker: Asker, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A client that drips its body holds a place for as long as a request may take, not longer."""
+async def test_endless_body_times_out(asker: Asker, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A client that sends its body slowly holds an admission slot only until the request times out."""
     monkeypatch.setitem(ADMIN, "query", replace(ADMIN["query"], attempt_s=0.05, total_s=0.05))
     sent: list[Any] = []
 
@@ -233,8 +231,8 @@ async def test_a_body_that_does_not_end_is_given_up(
 
 
 @pytest.mark.parametrize("name", [row.name for row in ACTIONS.values() if row.signed])
-async def test_an_action_asked_by_the_wrong_one(name: str, asker: Asker) -> None:
-    """Anonymous, another secret, no permission, too late, another body, region or service, an ended session."""
+async def test_unauthorized_request_is_rejected(name: str, asker: Asker) -> None:
+    """Covers no signature, a wrong secret, body, region or service, clock skew, expiry and missing permission."""
     row = ACTIONS[name]
     form, other = form_of(row, good(row)), "sts" if row.service == "iam" else "iam"
     status, text = await asker.ask("iam", form_of(ACTIONS["CreateAccessKey"], {"UserName": "ann"}))

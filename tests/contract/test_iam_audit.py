@@ -1,4 +1,4 @@
-"""A request that does several things needs the permission for each of them: through boto3."""
+"""A request that performs several actions needs the permission for each of them."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def world() -> Iterator[S3TestServer]:
 
 
 class Person:
-    """A user whose only policy says what he may do."""
+    """A user with one inline policy that tests replace."""
 
     def __init__(self, world: S3TestServer, name: str) -> None:
         self.name, self._root = name, world.client("iam")
@@ -60,7 +60,7 @@ def ann(world: S3TestServer) -> Person:
         ),
     ],
 )
-def test_what_a_bucket_has_from_its_beginning(
+def test_create_bucket_options_need_their_permissions(
     ann: Person, asked: dict[str, Any], needed: tuple[str, ...]
 ) -> None:
     bucket = {"Bucket": f"with-{'-'.join(asked).lower()}"[:50]}
@@ -71,7 +71,7 @@ def test_what_a_bucket_has_from_its_beginning(
     ann.s3.create_bucket(**bucket, **asked)
 
 
-def test_tags_of_who_is_made(ann: Person) -> None:
+def test_creating_with_tags_needs_tag_permission(ann: Person) -> None:
     tags = [{"Key": "team", "Value": "red"}]
     trust = {
         "Effect": "Allow",
@@ -89,7 +89,7 @@ def test_tags_of_who_is_made(ann: Person) -> None:
         call(**given, Tags=tags)
 
 
-def test_another_name_or_path_needs_the_permission_for_both(ann: Person) -> None:
+def test_rename_needs_permission_for_old_and_new_arn(ann: Person) -> None:
     own, new = f"{HOME}:user/${{aws:username}}", f"{HOME}:user/staff/*"
     ann.may("iam:UpdateUser", on=own)
     assert code_of(ann.iam.update_user, UserName="ann", NewUserName="root2") == DENIED
@@ -101,7 +101,7 @@ def test_another_name_or_path_needs_the_permission_for_both(ann: Person) -> None
     assert code_of(ann.iam.update_group, GroupName="mine", NewGroupName="other") == DENIED
 
 
-def test_a_refusal_does_not_say_whose_key_it_is(world: S3TestServer, ann: Person) -> None:
+def test_denial_does_not_reveal_key_owner(world: S3TestServer, ann: Person) -> None:
     secret = made(world, world.client("iam"), "hidden")
     ann.may("iam:GetUser")
     with pytest.raises(Exception, match="GetAccessKeyLastUsed") as caught:
@@ -109,7 +109,7 @@ def test_a_refusal_does_not_say_whose_key_it_is(world: S3TestServer, ann: Person
     assert "hidden" not in str(caught.value)
 
 
-def test_an_object_and_its_versions(world: S3TestServer, ann: Person) -> None:
+def test_attributes_and_tag_count_need_their_permissions(world: S3TestServer, ann: Person) -> None:
     root, at = world.client("s3"), {"Bucket": "versions", "Key": "k"}
     root.create_bucket(Bucket="versions")
     root.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": "Enabled"})

@@ -1,4 +1,4 @@
-"""IAM and STS against the real client: botocore's models are the oracle, boto3 asks real sockets."""
+"""IAM and STS through boto3, checked against botocore's service models."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ MODELS = {name: botocore.session.get_session().get_service_model(name) for name 
 ACCOUNT = "000000000000"
 
 
-# Parameters that choose among what nobody has.
+# Filters for a list that is always empty.
 _OF_NOTHING = {
     "ListServiceSpecificCredentials": {"ServiceName", "AllUsers"},
 }
@@ -51,7 +51,7 @@ def code_of(ask: Callable[..., object], **given: object) -> tuple[str, int]:
 
 
 def check_shape(value: Any, shape: Any, where: str) -> None:
-    """Nothing that the model lacks, and everything that it requires."""
+    """Asserts that the value has all required members of the shape and no unknown ones."""
     if isinstance(value, Entries):
         assert shape.type_name == "map", where
     elif shape.type_name == "structure":
@@ -70,7 +70,7 @@ def check_shape(value: Any, shape: Any, where: str) -> None:
 
 @contextmanager
 def checked_answers() -> Iterator[set[str]]:
-    """Each answer on its way out is held against the model. Gives the actions that were asked."""
+    """Checks every response against the model. Yields the set of actions that were called."""
     write = responses.document
     asked: set[str] = set()
 
@@ -92,9 +92,9 @@ def world() -> Iterator[S3TestServer]:
     with checked_answers() as asked, listening(S3TestServer()) as found:
         yield found
     elsewhere = {name for name in ACTIONS if "MFA" in name or "WebIdentity" in name}
-    elsewhere |= {"GetLoginProfile", "DeleteLoginProfile"}  # nobody has one
-    missed = set(ACTIONS) - asked - elsewhere  # those are in test_sts_sessions
-    assert not missed or len(asked) < 20, f"no story asks {missed}"  # a single test may run alone
+    elsewhere |= {"GetLoginProfile", "DeleteLoginProfile"}  # login profiles never exist
+    missed = set(ACTIONS) - asked - elsewhere  # test_sts_sessions.py covers `elsewhere`
+    assert not missed or len(asked) < 20, f"no story asks {missed}"  # few calls: not all tests ran
 
 
 @pytest.fixture
@@ -102,14 +102,14 @@ def iam(world: S3TestServer) -> Any:
     return world.client("iam")
 
 
-# ---- the table --------------------------------------------------------------------------------------
-def test_every_row_is_an_operation_of_aws_with_its_parameters() -> None:
+# ---- the action table ----
+def test_action_table_matches_model() -> None:
     for row in ACTIONS.values():
         model = MODELS[row.service]
         assert model.api_version == VERSIONS[row.service]
         shape = model.operation_model(row.name).input_shape
         members = dict(shape.members) if shape is not None else {}
-        # A parameter that a new SDK brings is to be carried out, or to be named among those that are not.
+        # A parameter added by a new SDK must be implemented or listed as unsupported.
         assert set(row.parameters) | row.unsupported == set(members), row.name
         assert not set(row.parameters) & row.unsupported, row.name
         required = {name for name, needed in row.parameters.items() if needed}
@@ -118,7 +118,7 @@ def test_every_row_is_an_operation_of_aws_with_its_parameters() -> None:
 
 
 def _example(shape: Any) -> Any:
-    """A value with all that the model has inside, as the form has it."""
+    """Returns a value with all members of the shape, in the query protocol's structure."""
     if shape.type_name == "structure":
         return {name: _example(inner) for name, inner in shape.members.items()}
     if shape.type_name == "list":
@@ -126,7 +126,7 @@ def _example(shape: Any) -> Any:
     return {"integer": "3600", "boolean": "true"}.get(shape.type_name, "arn:aws:iam::1:user/ann")
 
 
-def test_what_is_inside_parameters_is_known_as_well() -> None:
+def test_nested_parameters_are_supported() -> None:
     seen = set()
     for row in ACTIONS.values():
         shape = MODELS[row.service].operation_model(row.name).input_shape
@@ -137,12 +137,12 @@ def test_what_is_inside_parameters_is_known_as_well() -> None:
             seen.add(name)
             try:
                 READERS[name](name, _example(member))
-            except Refused as error:  # the example is no document, code or fingerprint
+            except Refused as error:  # the example is not a valid document, code or thumbprint
                 assert not re.search("no such|must be a (list|structure)", str(error)), error
     assert {"Tags", "ContextEntries", "PolicyArns"} <= seen
 
 
-def test_handlers_read_each_parameter_of_their_rows() -> None:
+def test_handlers_read_every_parameter() -> None:
     places = Path(face.__file__).parent.rglob("*.py")
     source = "".join(p.read_text() for p in places if p.name not in ("actions.py", "parameters.py"))
     for row in ACTIONS.values():
@@ -150,8 +150,8 @@ def test_handlers_read_each_parameter_of_their_rows() -> None:
         assert unread <= _OF_NOTHING.get(row.name, set()), row.name
 
 
-# ---- stories ----------------------------------------------------------------------------------------
-def test_users_and_their_keys(world: S3TestServer, iam: Any) -> None:
+# ---- scenarios ----
+def test_users_and_access_keys(world: S3TestServer, iam: Any) -> None:
     made = iam.create_user(UserName="ann", Path="/staff/")["User"]
     assert made["Arn"] == f"arn:aws:iam::{ACCOUNT}:user/staff/ann"
     assert iam.get_user(UserName="ann")["User"] == made
@@ -197,7 +197,7 @@ def test_users_and_their_keys(world: S3TestServer, iam: Any) -> None:
     assert iam.get_user()["User"]["Arn"] == f"arn:aws:iam::{ACCOUNT}:root"
 
 
-def test_lists_come_in_pages(iam: Any) -> None:
+def test_list_pagination(iam: Any) -> None:
     names = [f"many{number:02}" for number in range(7)]
     for name in reversed(names):
         iam.create_user(UserName=name, Path="/many/")
@@ -213,7 +213,7 @@ def test_lists_come_in_pages(iam: Any) -> None:
         iam.delete_user(UserName=name)
 
 
-def test_groups_give_their_policies(world: S3TestServer, iam: Any) -> None:
+def test_group_policies_apply_to_members(world: S3TestServer, iam: Any) -> None:
     iam.create_group(GroupName="readers")
     iam.create_user(UserName="bob")
     iam.add_user_to_group(GroupName="readers", UserName="bob")
@@ -252,7 +252,7 @@ def test_groups_give_their_policies(world: S3TestServer, iam: Any) -> None:
     iam.delete_user(UserName="bob")
 
 
-def test_a_renamed_user_keeps_what_it_has(world: S3TestServer, iam: Any) -> None:
+def test_renamed_user_keeps_keys_groups_and_buckets(world: S3TestServer, iam: Any) -> None:
     made = iam.create_user(UserName="mary")["User"]
     iam.put_user_policy(UserName="mary", PolicyName="s3", PolicyDocument=document("s3:*"))
     iam.create_group(GroupName="crew")
@@ -266,8 +266,8 @@ def test_a_renamed_user_keeps_what_it_has(world: S3TestServer, iam: Any) -> None
     assert renamed["UserId"] == made["UserId"]
     assert [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]] == ["of-mary"]
     iam.delete_user_policy(UserName="maria", PolicyName="s3")
-    s3.put_object(Bucket="of-mary", Key="k")  # by the bucket's list alone
-    other = iam.create_user(UserName="mary")["User"]  # the name is free, what it owned is not
+    s3.put_object(Bucket="of-mary", Key="k")  # allowed only by the bucket's ACL
+    other = iam.create_user(UserName="mary")["User"]  # reuses the name but inherits nothing
     assert other["UserId"] != made["UserId"]
     assert code_of(iam.update_user, UserName="maria", NewUserName="mary")[1] == 409
     iam.delete_user(UserName="mary")
@@ -285,7 +285,7 @@ def test_a_renamed_user_keeps_what_it_has(world: S3TestServer, iam: Any) -> None
     iam.remove_user_from_group(GroupName="team", UserName="mary")
     iam.delete_group(GroupName="team")
 
-    # Tools that delete a user look first for what it may have elsewhere.
+    # Tools check for these credentials before they delete a user.
     assert iam.list_ssh_public_keys(UserName="mary")["SSHPublicKeys"] == []
     assert iam.list_signing_certificates(UserName="mary")["Certificates"] == []
     found = iam.list_service_specific_credentials(UserName="mary")
@@ -342,7 +342,7 @@ def test_managed_policies_and_their_versions(iam: Any) -> None:
     assert code_of(iam.delete_policy, PolicyArn=built_in) == ("AccessDenied", 403)
 
 
-def test_a_role_is_taken_on_by_those_it_trusts(world: S3TestServer, iam: Any) -> None:
+def test_trusted_principal_assumes_role(world: S3TestServer, iam: Any) -> None:
     iam.create_user(UserName="carl")
     key = iam.create_access_key(UserName="carl")["AccessKey"]
     sts = world.client("sts", key["AccessKeyId"], key["SecretAccessKey"])
@@ -393,7 +393,7 @@ def test_a_role_is_taken_on_by_those_it_trusts(world: S3TestServer, iam: Any) ->
     assert code_of(sts.assume_role, **asked) == ("AccessDenied", 403)
 
 
-def test_a_boundary_holds_whatever_else_is_allowed(world: S3TestServer, iam: Any) -> None:
+def test_permissions_boundary_limits_all_grants(world: S3TestServer, iam: Any) -> None:
     limit = "arn:aws:iam::aws:policy/AmazonS3ReadOnlyAccess"
     shown = {
         "PermissionsBoundaryType": "PermissionsBoundaryPolicy", "PermissionsBoundaryArn": limit,
@@ -419,7 +419,7 @@ def test_a_boundary_holds_whatever_else_is_allowed(world: S3TestServer, iam: Any
     listed = iam.list_policies(PolicyUsageFilter="PermissionsBoundary")["Policies"]
     assert [policy["Arn"] for policy in listed] == [limit]
 
-    # What administrators may be held to: they make users within the same boundary only.
+    # A delegated administrator may create only users with the same boundary.
     within = {"StringEquals": {"iam:PermissionsBoundary": limit}}
     statement = {"Effect": "Allow", "Action": "iam:*", "Resource": "*", "Condition": within}
     rule = json.dumps({"Version": "2012-10-17", "Statement": statement})
@@ -437,7 +437,7 @@ def test_a_boundary_holds_whatever_else_is_allowed(world: S3TestServer, iam: Any
         403,
     )
 
-    # Lists of S3 do not pass by it either.
+    # The boundary also limits ACL grants.
     iam.put_user_permissions_boundary(UserName="boris", PermissionsBoundary=limit)
     root = world.client("s3")
     root.create_bucket(Bucket="by-list", ObjectOwnership="ObjectWriter")
@@ -463,7 +463,7 @@ def test_a_boundary_holds_whatever_else_is_allowed(world: S3TestServer, iam: Any
         iam.delete_user(UserName=name)
 
 
-def test_tags_are_kept_and_asked_for_by_policies(world: S3TestServer, iam: Any) -> None:
+def test_tags_and_tag_conditions(world: S3TestServer, iam: Any) -> None:
     red = [{"Key": "team", "Value": "red"}]
     assert iam.create_user(UserName="tess", Tags=red)["User"]["Tags"] == red
     rule = document("s3:*", "arn:aws:s3:::${aws:PrincipalTag/team}*")
@@ -481,7 +481,7 @@ def test_tags_are_kept_and_asked_for_by_policies(world: S3TestServer, iam: Any) 
     assert iam.list_user_tags(UserName="tess")["Tags"] == [{"Key": "a", "Value": ""}]
     assert code_of(s3.list_objects_v2, Bucket="blue-one") == ("AccessDenied", 403)
 
-    # Policies ask for the tags that are given, and for those that are there.
+    # Conditions can test both the request's tags and the resource's.
     asked = {"aws:RequestTag/team": "red", "iam:ResourceTag/team": "red"}
     for action, (asks, tag) in zip(("TagUser", "UntagUser"), asked.items(), strict=True):
         statement = {
@@ -516,7 +516,7 @@ def test_tags_are_kept_and_asked_for_by_policies(world: S3TestServer, iam: Any) 
     iam.delete_user(UserName="tess")
 
 
-def test_simulation_says_what_would_be_decided(iam: Any) -> None:
+def test_policy_simulation(iam: Any) -> None:
     iam.create_user(UserName="dora")
     iam.put_user_policy(
         UserName="dora",
@@ -539,7 +539,7 @@ def test_simulation_says_what_would_be_decided(iam: Any) -> None:
     iam.delete_user(UserName="dora")
 
 
-def test_identity_providers_are_kept(iam: Any) -> None:
+def test_openid_providers(iam: Any) -> None:
     arn = iam.create_open_id_connect_provider(
         Url="https://login.example.org/realm", ClientIDList=["web"], ThumbprintList=["a" * 40]
     )["OpenIDConnectProviderArn"]
@@ -559,7 +559,7 @@ def test_identity_providers_are_kept(iam: Any) -> None:
     assert iam.list_open_id_connect_providers()["OpenIDConnectProviderList"] == []
 
 
-def test_the_account_is_summed_up(iam: Any) -> None:
+def test_account_summary_and_alias(iam: Any) -> None:
     assert iam.get_account_summary()["SummaryMap"]["UsersQuota"] == 10_000
     assert iam.list_account_aliases()["AccountAliases"] == []
     for alias in ("first", "second"):
@@ -570,7 +570,7 @@ def test_the_account_is_summed_up(iam: Any) -> None:
     assert iam.list_account_aliases()["AccountAliases"] == []
 
 
-# ---- who may, and what is refused --------------------------------------------------------------------
+# ---- permissions and unsupported actions ----
 def test_actions_need_their_permission(world: S3TestServer, iam: Any) -> None:
     iam.create_user(UserName="fred")
     key = iam.create_access_key(UserName="fred")["AccessKey"]
@@ -594,7 +594,7 @@ def test_actions_need_their_permission(world: S3TestServer, iam: Any) -> None:
     assert code_of(unknown.get_user) == ("InvalidClientTokenId", 403)
 
 
-def test_what_is_not_there_is_refused_by_name(iam: Any) -> None:
+def test_unsupported_action_or_parameter_is_named_in_error(iam: Any) -> None:
     with pytest.raises(ClientError, match="CreateSAMLProvider") as caught:
         iam.create_saml_provider(SAMLMetadataDocument="x" * 1000, Name="saml")
     assert caught.value.response["Error"]["Code"] == "InvalidAction"

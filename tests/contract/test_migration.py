@@ -1,7 +1,4 @@
-"""A bucket is migrated over sockets, with all that clients see of it; and what clients do meanwhile.
-
-The source is another Holdfast node in this process.
-"""
+"""Bucket migration from a second in-process node over sockets, as clients see it."""
 
 from __future__ import annotations
 
@@ -37,7 +34,7 @@ KEPT = (
 
 
 class Receiving(InProcessCluster):
-    """It knows other endpoints."""
+    """A cluster that sends real HTTP requests to its remote targets."""
 
     replication_targets: dict[str, RemoteTargetConfig] = {}
 
@@ -51,9 +48,9 @@ class Receiving(InProcessCluster):
 
 
 class Operator:
-    """What an operator does, at the node that receives."""
+    """Calls the migration API of the destination node."""
 
-    behind: tuple[str, ...] = ()  # nodes of an older version
+    behind: tuple[str, ...] = ()  # nodes that run an older version
 
     def __init__(self, node: OneNode) -> None:
         self.node = node
@@ -90,7 +87,7 @@ class Operator:
         return self.do(self.api.begin(SCOPE, self.caller(), wanted, deadline=self.by()))
 
     def round(self, bucket: str, task: Task = Task.COPY, *accept: str) -> models.MigrationReport:
-        """One round through the bucket, which this node does alone."""
+        """Runs one pass of the task over the bucket and returns its report."""
         before = self.do(self.api.migration(bucket, deadline=self.by())).reports.get(task)
         if task is not Task.COPY or before is not None:
             options = MigrationTask(accept_losses=accept)
@@ -138,7 +135,7 @@ def operator(old: OneNode) -> Iterator[Operator]:
 
 
 def seen(s3: Any, bucket: str) -> list[dict[str, Any]]:
-    """All versions as a client sees them, the data included."""
+    """Returns all versions with their metadata and data."""
     page = s3.list_object_versions(Bucket=bucket)
     found = []
     for one in page.get("Versions", []):
@@ -154,7 +151,7 @@ def seen(s3: Any, bucket: str) -> list[dict[str, Any]]:
     return [*found, {"markers": markers}]
 
 
-def test_everything_that_clients_see_comes_along(old: OneNode, operator: Operator) -> None:
+def test_migration_preserves_objects_and_settings(old: OneNode, operator: Operator) -> None:
     there, here = old.owner, operator.node.owner
     bucket = old.bucket(ObjectLockEnabledForBucket=True)
     there.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
@@ -190,7 +187,7 @@ def test_everything_that_clients_see_comes_along(old: OneNode, operator: Operato
     plan = operator.plan(bucket)
     assert not plan.lost and {"versioning", "object lock", "lifecycle", "tags"} <= {*plan.carried}
     operator.begin(bucket)
-    operator.begin(bucket)  # twice is as good as once
+    operator.begin(bucket)  # idempotent
     report = operator.round(bucket)
     assert (report.copied, report.failed, report.etags) == (6, 0, 0), report.named
     assert seen(here, bucket) == seen(there, bucket)
@@ -217,7 +214,7 @@ def test_clients_may_switch_before_anything_was_copied(
         there.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=state)
         there.put_object(Bucket=bucket, Key="b", Body=b"newer")
     at = {"Bucket": bucket}
-    large = bytes(range(256)) * (80 << 10)  # it is passed on while it comes
+    large = bytes(range(256)) * (80 << 10)  # large enough to be streamed from the source
     there.put_object(**at, Key="large", Body=large)
     operator.begin(bucket)
 
@@ -305,7 +302,7 @@ def test_a_faulty_copy_is_rewritten_after_the_migration_has_ended(
     operator.finish(bucket)
 
 
-def test_what_is_wrong_is_said_before_anything_is_made(old: OneNode, operator: Operator) -> None:
+def test_invalid_source_or_existing_bucket_is_rejected(old: OneNode, operator: Operator) -> None:
     bucket = old.bucket(("k",))
     for target, text in (
         ("nowhere", "not in HOLDFAST_REPLICATION_TARGETS"),
@@ -321,8 +318,8 @@ def test_what_is_wrong_is_said_before_anything_is_made(old: OneNode, operator: O
         operator.begin(bucket)
 
 
-def test_an_older_node_in_the_cluster_stands_against_it(old: OneNode, operator: Operator) -> None:
-    """It would tell clients that what is not copied yet is not there."""
+def test_migration_is_refused_while_an_older_node_runs(old: OneNode, operator: Operator) -> None:
+    """An older node would report objects that are not yet copied as missing."""
     bucket = old.bucket(("k",))
     operator.behind = ("node3:9002",)
     try:
@@ -335,7 +332,7 @@ def test_an_older_node_in_the_cluster_stands_against_it(old: OneNode, operator: 
 
 
 def answers(**by_query: str) -> Callable[[str, str], HttpResponse | None]:
-    """A source that says this where it is asked for it."""
+    """Returns a fault hook that responds with the given text to URLs that contain its name."""
 
     def fault(method: str, url: str) -> HttpResponse | None:
         found = (text for name, text in by_query.items() if name.replace("_", "-") in url)
@@ -346,7 +343,7 @@ def answers(**by_query: str) -> Callable[[str, str], HttpResponse | None]:
 
 
 def queue(webhook: str) -> str:
-    """As `mc event add` sets it."""
+    """Returns a notification configuration as `mc event add` writes it."""
     return (
         '<NotificationConfiguration xmlns="http://s3.amazonaws.com/doc/2006-03-01/"><QueueConfiguration><Id>a</Id>'
         "<Filter><S3Key><FilterRule><Name>prefix</Name><Value>in/</Value></FilterRule></S3Key></Filter>"
@@ -355,9 +352,7 @@ def queue(webhook: str) -> str:
     )
 
 
-def test_quotas_and_notifications_come_along_as_minio_tells_them(
-    old: OneNode, operator: Operator
-) -> None:
+def test_minio_quota_and_notifications_are_migrated(old: OneNode, operator: Operator) -> None:
     bucket = old.bucket()
     quota = json.dumps({"quota": 1 << 30, "size": 1 << 30, "rate": 0, "requests": 0})
     world: Any = operator.node.cluster

@@ -1,4 +1,4 @@
-"""Who may not list a bucket learns of no key that it is missing, by whatever operation he asks."""
+"""No operation reveals that a key is missing to a caller who may not list the bucket."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ OLD = (("versionId", "null"),)
 
 @pytest.fixture(scope="module")
 def stage() -> Iterator[Stage]:
-    """`guest` may do everything with objects, and list none."""
+    """`guest` has every S3 permission except listing."""
     world = S3TestServer()
     with listening(world):
         asker = RawClient("127.0.0.1", world.port, ROOT, ROOT_SECRET)
@@ -40,11 +40,11 @@ def stage() -> Iterator[Stage]:
 
 @pytest.mark.parametrize("row", ASKED, ids=ids)
 @pytest.mark.parametrize("more", [(), OLD, (("if-match", '"a"'),)])
-def test_a_missing_key_is_no_news(
+def test_missing_key_is_not_revealed(
     row: Operation, more: tuple[tuple[str, str], ...], stage: Stage
 ) -> None:
     case, of_version = good(row, stage.upload), more == OLD
-    if row.name in ("CopyObject", "UploadPartCopy"):  # what is read counts
+    if row.name in ("CopyObject", "UploadPartCopy"):  # the source is the missing key
         headers = tuple(pair for pair in case.headers if pair[0] != "x-amz-copy-source")
         source = f"{MISSING}?versionId=null" if of_version else MISSING
         case = replace(case, headers=(*headers, ("x-amz-copy-source", source)))
@@ -57,5 +57,5 @@ def test_a_missing_key_is_no_news(
     answer = stage.asker.ask(stage.signed(case, stage.guest))
     assert answer is not None
     uploads = ("UploadPart", "CompleteMultipartUpload", "AbortMultipartUpload", "ListParts")
-    if answer.status == 404:  # of an upload, whose id is a secret of its own
+    if answer.status == 404:  # reveals only that the secret upload ID is unknown
         assert row.name in uploads and answer.code == "NoSuchUpload", answer

@@ -1,4 +1,4 @@
-"""Policies mean people, not names: through boto3, with users and roles that go, come back and are renamed."""
+"""Policies and ownership refer to principals by ID, so they follow renames and ignore reused names."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def iam(world: S3TestServer) -> Any:
 
 
 def made(world: S3TestServer, iam: Any, name: str) -> dict[str, str]:
-    """The arguments of a client for a new user."""
+    """Creates a user and returns the credentials as arguments for `client`."""
     iam.create_user(UserName=name)
     key = iam.create_access_key(UserName=name)["AccessKey"]
     return {"key": key["AccessKeyId"], "secret": key["SecretAccessKey"]}
@@ -58,7 +58,7 @@ def bucket(world: S3TestServer, request: pytest.FixtureRequest) -> str:
     return str(name)
 
 
-def test_a_bucket_s_policy(world: S3TestServer, iam: Any, bucket: str) -> None:
+def test_bucket_policy_follows_user_id(world: S3TestServer, iam: Any, bucket: str) -> None:
     s3, name = world.client("s3"), {"Bucket": bucket, "Key": "k"}
     missing = code_of(s3.put_bucket_policy, Bucket=bucket, Policy=reading(bucket, ANN))
     assert missing == ("MalformedPolicy", 400)
@@ -78,13 +78,13 @@ def test_a_bucket_s_policy(world: S3TestServer, iam: Any, bucket: str) -> None:
     removed(iam, "anna")
 
 
-def test_what_is_stored_by_name_is_converted_when_it_is_read(
+def test_policy_stored_by_name_is_converted_on_read(
     world: S3TestServer, iam: Any, bucket: str
 ) -> None:
     first = made(world, iam, "ann")
 
     def by_name(settings: dict[str, str]) -> None:
-        """As a program without ids leaves it: another policy above the ids of the one before."""
+        """Replaces the policy as an older node would, leaving the previous policy's principal IDs."""
         settings["policy"] = reading(bucket, ANN)
 
     async def store() -> None:
@@ -101,9 +101,7 @@ def test_what_is_stored_by_name_is_converted_when_it_is_read(
     removed(iam, "ann")
 
 
-def test_what_nobody_reads_is_converted_soon_after_a_start(
-    world: S3TestServer, iam: Any, bucket: str
-) -> None:
+def test_backfill_converts_unread_policies(world: S3TestServer, iam: Any, bucket: str) -> None:
     made(world, iam, "ann")
     conversion = PrincipalIdBackfill(world.store, world.identity)
 
@@ -123,7 +121,7 @@ def test_what_nobody_reads_is_converted_soon_after_a_start(
     removed(iam, "ann")
 
 
-def test_a_role_s_trust(world: S3TestServer, iam: Any) -> None:
+def test_trust_policy_follows_user_id(world: S3TestServer, iam: Any) -> None:
     statement = {"Effect": "Allow", "Principal": {"AWS": ANN}, "Action": "sts:AssumeRole"}
     trust = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
     role = {"RoleName": "backup", "AssumeRolePolicyDocument": trust}
@@ -143,9 +141,7 @@ def test_a_role_s_trust(world: S3TestServer, iam: Any) -> None:
     removed(iam, "ann")
 
 
-def test_sessions_without_a_second_factor_make_no_lasting_keys(
-    world: S3TestServer, iam: Any
-) -> None:
+def test_session_without_mfa_cannot_call_iam(world: S3TestServer, iam: Any) -> None:
     person = made(world, iam, "ann")
     iam.attach_user_policy(UserName="ann", PolicyArn="arn:aws:iam::aws:policy/AdministratorAccess")
     for who in ({}, person):
@@ -167,10 +163,10 @@ def id_of(world: S3TestServer, person: dict[str, str]) -> str:
 
 
 @pytest.mark.parametrize("by_name", [False, True])
-def test_what_a_user_owned_is_not_of_the_next_one_of_his_name(
+def test_new_user_with_same_name_inherits_nothing(
     world: S3TestServer, iam: Any, by_name: bool
 ) -> None:
-    """`by_name`: the first one owned by his name, as users do who were made beside nodes of an older version."""
+    """With `by_name`, the first user is created while an older node runs, and so is identified by name."""
     root, bucket = world.client("s3"), f"of-amy-{by_name}".lower()
     world.identities.old[:] = ["node2:9002"] if by_name else []
     first = made(world, iam, "amy")
@@ -187,7 +183,7 @@ def test_what_a_user_owned_is_not_of_the_next_one_of_his_name(
     owner = amy.get_bucket_acl(Bucket=bucket)["Owner"]
     assert owner == {"DisplayName": "amy", "ID": id_of(world, first)}
     iam.detach_user_policy(UserName="amy", PolicyArn=EVERYTHING)
-    for mine in (name, shared):  # by the lists alone
+    for mine in (name, shared):  # allowed only by ACLs
         amy.get_object(**mine)
 
     iam.update_user(UserName="amy", NewUserName="emma")
@@ -206,7 +202,7 @@ def test_what_a_user_owned_is_not_of_the_next_one_of_his_name(
     assert taken == ("BucketAlreadyExists", 409)
     assert again.list_buckets()["Owner"]["DisplayName"] == "amy"
 
-    # Root, and whom policies allow it, use and delete what is left.
+    # Root and users with a suitable policy can still use and delete the orphaned data.
     assert root.get_bucket_acl(Bucket=bucket)["Owner"] == owner
     assert root.get_object(**name, ExpectedBucketOwner="amy")["Body"].read() == b"secret"
     both = {"GrantFullControl": f'id="{owner["ID"]}"', "GrantWrite": f'id="{id_of(world, second)}"'}

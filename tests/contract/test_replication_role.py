@@ -1,4 +1,4 @@
-"""Who sets up replication hands S3 a role: through boto3, and with what that role may do."""
+"""The replication role: permission to pass it, and the permissions it needs."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def bucket(world: S3TestServer, name: str) -> dict[str, Any]:
 
 
 def may_copy(world: S3TestServer, name: str) -> bool:
-    """What the sender of replicas asks of this bucket's only object."""
+    """Returns whether the role may replicate the bucket's only object."""
     judge = ReplicationRole(world.store, world.identity, world.clock)
 
     async def ask() -> bool:
@@ -69,7 +69,7 @@ def may_copy(world: S3TestServer, name: str) -> bool:
     return world.in_loop(ask())
 
 
-def test_it_takes_the_permission_to_pass_the_role(world: S3TestServer, role: str) -> None:
+def test_configuring_replication_requires_pass_role(world: S3TestServer, role: str) -> None:
     at, ann = bucket(world, "passed"), Person(world, "ann")
     put, configuration = ann.s3.put_bucket_replication, {"ReplicationConfiguration": rules(role)}
     ann.may("s3:*")
@@ -79,11 +79,11 @@ def test_it_takes_the_permission_to_pass_the_role(world: S3TestServer, role: str
     missing = {"ReplicationConfiguration": rules(f"{HOME}:role/none")}
     assert code_of(put, **at, **missing) == ("InvalidRequest", 400)
     ann.may("s3:*", "iam:PassRole", "iam:CreateRole", "iam:PutRolePolicy")
-    put(**at, **missing)  # who could make one that may all
+    put(**at, **missing)  # allowed, because the user could create such a role
     assert may_copy(world, "passed")
 
 
-def test_the_roles_rights_count(world: S3TestServer, role: str) -> None:
+def test_role_permissions_are_enforced(world: S3TestServer, role: str) -> None:
     at, iam, s3 = bucket(world, "judged"), world.client("iam"), world.client("s3")
     s3.put_bucket_replication(**at, ReplicationConfiguration=rules(role))
     assert not may_copy(world, "judged")
@@ -109,12 +109,12 @@ def test_the_roles_rights_count(world: S3TestServer, role: str) -> None:
     assert may_copy(world, "judged")
 
 
-def test_what_was_stored_without_a_role_goes_on(world: S3TestServer, role: str) -> None:
+def test_configuration_from_older_node_keeps_replicating(world: S3TestServer, role: str) -> None:
     at, s3 = bucket(world, "older"), world.client("s3")
     s3.put_bucket_replication(**at, ReplicationConfiguration=rules(role))
 
     def older(settings: dict[str, str]) -> None:
-        """As a program without roles leaves it: another configuration above the role of the one before."""
+        """Replaces the configuration as an older node would, leaving the previous role's ID."""
         settings["replication"] = settings["replication"].replace("copier", "any")
 
     async def store() -> None:

@@ -1,4 +1,4 @@
-"""No request, however wrong, gets a 500, a trace or silence: every row of the operation table, every parameter."""
+"""No invalid S3 request causes a 500, a stack trace or a hang, for any operation or parameter."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def asker(world: S3TestServer) -> Iterator[RawClient]:
 
 
 @pytest.mark.parametrize("row", rows(), ids=ids)
-def test_an_operation_asked_wrongly_in_every_way(row: Operation, asker: RawClient) -> None:
+def test_invalid_requests_cause_no_server_error(row: Operation, asker: RawClient) -> None:
     asker.abuse(row)
     assert not asker.wrong, "\n".join(asker.wrong[:20])
     assert asker.asked > 20

@@ -1,4 +1,4 @@
-"""Ownership controls and access control lists through boto3, with root, a user and nobody."""
+"""Ownership controls and ACLs, as seen by root, a user and anonymous callers."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ OFF = ("AccessControlListNotSupported", 400)
 
 @pytest.fixture
 def bucket(s3: Any, request: pytest.FixtureRequest) -> str:
-    """One whose lists are in force."""
+    """A bucket with ACLs enabled."""
     name = "a-" + hashlib.sha256(request.node.name.encode()).hexdigest()[:20]
     s3.create_bucket(Bucket=name, ObjectOwnership="ObjectWriter")
     s3.put_object(Bucket=name, Key="k", Body=b"content")
@@ -38,7 +38,7 @@ def granted(answer: dict[str, Any]) -> list[tuple[str, str]]:
     ]
 
 
-def test_lists_are_off_unless_asked_for(s3: Any) -> None:
+def test_acls_are_disabled_by_default(s3: Any) -> None:
     name = {"Bucket": "lists-off"}
     s3.create_bucket(**name)
     rules = s3.get_bucket_ownership_controls(**name)["OwnershipControls"]["Rules"]
@@ -61,8 +61,8 @@ def test_lists_are_off_unless_asked_for(s3: Any) -> None:
     assert answer == contradiction
 
 
-def test_to_create_a_bucket_again_resets_its_list(s3: Any, bucket: str) -> None:
-    """As S3 does in us-east-1; what is in the bucket stays."""
+def test_recreating_bucket_resets_its_acl(s3: Any, bucket: str) -> None:
+    """AWS does the same in us-east-1. The objects are kept."""
     name, mine = {"Bucket": bucket}, ("FULL_CONTROL", "root")
     s3.put_bucket_acl(**name, ACL="public-read")
     s3.create_bucket(**name)
@@ -75,7 +75,7 @@ def test_to_create_a_bucket_again_resets_its_list(s3: Any, bucket: str) -> None:
     assert s3.get_object(**name, Key="k")["Body"].read() == b"content"
 
 
-def test_canned_lists_of_buckets(s3: Any, guest: Any, nobody: Any, bucket: str) -> None:
+def test_canned_bucket_acls(s3: Any, guest: Any, nobody: Any, bucket: str) -> None:
     name = {"Bucket": bucket}
     assert refused(nobody.list_objects_v2, **name) == DENIED
     for canned, grants in (
@@ -100,10 +100,10 @@ def test_canned_lists_of_buckets(s3: Any, guest: Any, nobody: Any, bucket: str) 
                 client.delete_object(**name, Key="theirs")
             else:
                 assert refused(client.put_object, **name, Key="theirs", Body=b"x") == DENIED
-            assert refused(client.get_object, **name, Key="k") == DENIED  # a list of its own
+            assert refused(client.get_object, **name, Key="k") == DENIED  # it has its own ACL
 
 
-def test_lists_of_objects(s3: Any, guest: Any, nobody: Any, bucket: str) -> None:
+def test_object_acls(s3: Any, guest: Any, nobody: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object_acl(**name, ACL="public-read")
     assert nobody.get_object(**name)["Body"].read() == b"content"
@@ -120,12 +120,12 @@ def test_lists_of_objects(s3: Any, guest: Any, nobody: Any, bucket: str) -> None
     guest.put_object_acl(**name, AccessControlPolicy=policy)
     assert guest.get_object(**name)["Body"].read() == b"content"
     assert refused(guest.put_object_acl, **name, ACL="private") == DENIED
-    s3.put_object(**name, Body=b"new")  # with it the list is gone
+    s3.put_object(**name, Body=b"new")  # resets the ACL
     assert granted(s3.get_object_acl(**name)) == [("FULL_CONTROL", "root")]
 
 
-def test_a_version_has_a_list_of_its_own(s3: Any, guest: Any, bucket: str) -> None:
-    """The current version's list opens no older one, neither to a reader nor to a copy."""
+def test_each_version_has_its_own_acl(s3: Any, guest: Any, bucket: str) -> None:
+    """The current version's ACL does not allow reading or copying an older version."""
     enabled = {"Status": "Enabled"}
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=enabled)
     name = {"Bucket": bucket, "Key": "k"}
@@ -139,7 +139,7 @@ def test_a_version_has_a_list_of_its_own(s3: Any, guest: Any, bucket: str) -> No
     guest.copy_object(Bucket=bucket, Key="copy", CopySource=source | {"VersionId": new})
 
 
-def test_who_writes_owns(s3: Any, guest: Any, bucket: str) -> None:
+def test_writer_owns_object(s3: Any, guest: Any, bucket: str) -> None:
     s3.put_bucket_acl(Bucket=bucket, GrantWrite=f'id="{GUEST_ID}"', GrantRead=f"uri={ALL_USERS}")
     theirs = {"Bucket": bucket, "Key": "theirs"}
     guest.put_object(**theirs, Body=b"x", ACL="bucket-owner-read")
@@ -159,7 +159,7 @@ def test_who_writes_owns(s3: Any, guest: Any, bucket: str) -> None:
     assert s3.get_object_acl(**theirs)["Owner"]["DisplayName"] == "root"
 
 
-def test_policies_come_first_and_blocks_hide_what_is_public(
+def test_policy_deny_and_public_access_block_override_acls(
     s3: Any, nobody: Any, guest: Any, bucket: str
 ) -> None:
     name = {"Bucket": bucket, "Key": "k"}
@@ -176,7 +176,7 @@ def test_policies_come_first_and_blocks_hide_what_is_public(
     assert guest.get_object(**name)["Body"].read() == b"content"
 
 
-def test_lists_that_are_refused(s3: Any, bucket: str) -> None:
+def test_invalid_acls(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket}
     for arguments, code in (
         ({"ACL": "private", "GrantRead": f'id="{ROOT_ID}"'}, "InvalidRequest"),

@@ -1,4 +1,4 @@
-"""Clients that come through a proxy which ends TLS, and clients that are told to come again."""
+"""Requests through a TLS-terminating proxy, and retry delays."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.fakes.s3_server import (
     listening,
 )
 
-# As AWS's documentation gives it to those who want TLS alone.
+# The policy that AWS documents for requiring TLS.
 TLS_ONLY = {
     "Version": "2012-10-17",
     "Statement": [
@@ -73,8 +73,8 @@ def test_tls_that_ends_at_a_trusted_proxy_is_secure_transport(
                 guest.get_object(Bucket="secure", Key="k")
 
 
-def test_an_sdk_comes_again_when_it_was_told_to() -> None:
-    """botocore's standard mode asks three times: within 0.2 s, unless x-amz-retry-after says later."""
+def test_sdk_waits_for_retry_after() -> None:
+    """botocore's standard mode makes three attempts within 0.2 s, unless x-amz-retry-after delays them."""
     with listening(S3TestServer()) as world:
         client_of(world).create_bucket(Bucket="busy")
         patient = boto3.client(

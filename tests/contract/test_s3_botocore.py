@@ -1,4 +1,4 @@
-"""The S3 face against the real client: botocore's model is the oracle, boto3 drives real sockets."""
+"""The S3 API through boto3, checked against botocore's service model."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from tests.fakes.s3_server import (
 
 MIB = 1 << 20
 
-# Superseded names of the same request, and two that have no place on a bucket's endpoint.
+# Deprecated aliases, and two operations that do not apply to a bucket endpoint.
 _ALIASES = {
     "GetBucketLifecycle",
     "PutBucketLifecycle",
@@ -50,7 +50,7 @@ _ALIASES = {
     "ListDirectoryBuckets",
     "WriteGetObjectResponse",
 }
-# Names of ours that botocore has no operation for.
+# Operations that botocore does not model.
 _NOT_IN_BOTOCORE = {"PostObject", "ListenBucketNotification", "OptionsBucket", "OptionsObject"}
 
 ODD_KEYS = [
@@ -83,7 +83,7 @@ def code_of(error: pytest.ExceptionInfo[ClientError]) -> tuple[str, int]:
     return response["Error"]["Code"], response["ResponseMetadata"]["HTTPStatusCode"]
 
 
-# ---- the table against the model ----------------------------------------------------------------
+# ---- the operation table ----
 
 
 def _model_rows() -> dict[str, tuple[str, Level, frozenset[str]]]:
@@ -122,7 +122,7 @@ def test_every_operation_of_the_model_has_its_row() -> None:
     for name, (method, level, keys) in model.items():
         row = ours[name]
         assert (row.method, row.level) == (method, level), name
-        # A row may do with fewer keys where S3 itself tells two operations apart by one of them.
+        # A row may omit required keys that routing does not need.
         optional = {"id", "annotationName", "select-type"}
         assert keys - optional <= row.required_keys <= keys, name
 
@@ -153,10 +153,10 @@ def test_optional_query_keys_are_those_of_the_model() -> None:
         ({}, b"<a><Contents><Object><Key>k</Key></Object></Contents></a>", "has no Object"),
     ],
 )
-def test_answers_that_the_model_lacks_are_noticed(
+def test_schema_check_detects_invalid_responses(
     headers: dict[str, str], body: bytes, wrong: str
 ) -> None:
-    """All clients of these tests hold what they are told against the model (tests/fakes/response_schema.py)."""
+    """Tests `check_response`, which all S3 test clients apply."""
     model = botocore.session.get_session().get_service_model("s3")
     answer = {"status_code": 200, "headers": headers, "body": body}
     try:
@@ -170,14 +170,14 @@ def test_answers_that_the_model_lacks_are_noticed(
 # ---- buckets ----------------------------------------------------------------------------------------
 
 
-def test_bucket_life(s3: Any, bucket: str) -> None:
+def test_create_list_and_delete_bucket(s3: Any, bucket: str) -> None:
     assert s3.head_bucket(Bucket=bucket)["BucketRegion"] == "us-east-1"
     assert s3.get_bucket_location(Bucket=bucket).get("LocationConstraint") is None
     assert "Status" not in s3.get_bucket_versioning(Bucket=bucket)
     listed = s3.list_buckets()
     assert bucket in [one["Name"] for one in listed["Buckets"]]
     assert len(listed["Owner"]["ID"]) == 64
-    s3.create_bucket(Bucket=bucket)  # us-east-1: the owner's second creation succeeds
+    s3.create_bucket(Bucket=bucket)  # succeeds for the owner in us-east-1
     s3.put_object(Bucket=bucket, Key="k", Body=b"")
     with pytest.raises(ClientError) as error:
         s3.delete_bucket(Bucket=bucket)
@@ -200,7 +200,7 @@ def test_list_buckets_is_paged(s3: Any) -> None:
     assert names == ["page-1", "page-2", "page-3"]
 
 
-def test_another_region_is_refused_and_own_is_taken() -> None:
+def test_location_constraint_must_match_region() -> None:
     with listening(S3TestServer(FakeSettings(region="eu-west-1"))) as world:
         s3 = boto3.client(
             "s3",
@@ -290,7 +290,7 @@ def test_put_get_head_delete_with_everything(s3: Any, bucket: str) -> None:
     tags = s3.get_object_tagging(Bucket=bucket, Key="k")["TagSet"]
     assert tags == [{"Key": "a", "Value": "1"}, {"Key": "b", "Value": "2 c"}]
     s3.delete_object(Bucket=bucket, Key="k")
-    s3.delete_object(Bucket=bucket, Key="k")  # what is not there is deleted as well
+    s3.delete_object(Bucket=bucket, Key="k")  # deleting a missing key succeeds
     with pytest.raises(ClientError) as error:
         s3.get_object(Bucket=bucket, Key="k")
     assert code_of(error) == ("NoSuchKey", 404)
@@ -323,14 +323,14 @@ def test_checksums_of_all_algorithms(s3: Any, bucket: str, algorithm: str, strea
     assert put[field] == checksum(algorithm, data)
     got = s3.get_object(Bucket=bucket, Key="k", ChecksumMode="ENABLED")
     assert got[field] == checksum(algorithm, data)
-    assert got["Body"].read() == data  # botocore checks the checksum itself as well
+    assert got["Body"].read() == data  # botocore also verifies the checksum
     with pytest.raises(ClientError) as error:
         s3.put_object(Bucket=bucket, Key="k", Body=b"x", **{field: checksum(algorithm, b"y")})
     assert code_of(error) == ("BadDigest", 400)
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == data
 
 
-def test_bodies_in_every_signed_form(world: S3TestServer, bucket: str) -> None:
+def test_all_payload_signing_modes(world: S3TestServer, bucket: str) -> None:
     data = b"0123456789" * 30_000
     for config in (
         {"request_checksum_calculation": "when_required"},
@@ -447,9 +447,9 @@ def test_copy_with_its_directives_and_conditions(s3: Any, bucket: str) -> None:
 
 @pytest.mark.parametrize(
     ("version", "problem"),
-    [("1.1", None), ("1.1", QuorumLost("too few drives")), ("1.0", None)],  # 1.0: many a proxy
+    [("1.1", None), ("1.1", QuorumLost("too few drives")), ("1.0", None)],  # many proxies use 1.0
 )
-def test_a_client_hears_that_its_copy_goes_on(
+def test_slow_copy_sends_keepalive_whitespace(
     world: S3TestServer,
     s3: Any,
     bucket: str,
@@ -457,7 +457,7 @@ def test_a_client_hears_that_its_copy_goes_on(
     version: str,
     problem: QuorumLost | None,
 ) -> None:
-    """Or it would give up, and ask for the copy again."""
+    """Otherwise the client would time out and repeat the copy."""
     s3.put_object(Bucket=bucket, Key="k", Body=b"data")
     copy, heard = world.store.copy, asyncio.Event()
 
@@ -489,7 +489,7 @@ def test_a_client_hears_that_its_copy_goes_on(
     connection.close()
     if problem is None:
         assert document.findtext("{*}ETag") == s3.head_object(Bucket=bucket, Key="copy")["ETag"]
-    else:  # as S3 does it; its clients look for that
+    else:  # AWS reports late errors this way, and clients check for them
         assert (document.tag, document.findtext("Code")) == ("Error", "ServiceUnavailable")
 
 
@@ -553,7 +553,7 @@ def test_delete_objects_reports_each_key(s3: Any, bucket: str) -> None:
 # ---- multipart --------------------------------------------------------------------------------------
 
 
-def test_multipart_from_create_to_parts_of_the_object(s3: Any, bucket: str) -> None:
+def test_multipart_upload_end_to_end(s3: Any, bucket: str) -> None:
     upload = s3.create_multipart_upload(
         Bucket=bucket, Key="m", ChecksumAlgorithm="CRC32", Metadata={"a": "b"}
     )
@@ -616,7 +616,7 @@ def test_multipart_by_the_transfer_manager(s3: Any, bucket: str) -> None:
     assert target.getvalue() == data
 
 
-def test_multipart_mistakes(s3: Any, bucket: str) -> None:
+def test_invalid_multipart_requests(s3: Any, bucket: str) -> None:
     upload_id = s3.create_multipart_upload(Bucket=bucket, Key="m")["UploadId"]
     named = {"Bucket": bucket, "Key": "m", "UploadId": upload_id}
     etags = [s3.upload_part(**named, PartNumber=n, Body=b"small")["ETag"] for n in (1, 2)]
@@ -678,12 +678,12 @@ def test_upload_part_copy(s3: Any, bucket: str) -> None:
     assert code_of(error) == ("InvalidArgument", 400)
 
 
-# ---- who may --------------------------------------------------------------------------------------------
+# ---- authentication and authorization ----
 
 
 @pytest.mark.parametrize("config", [{}, {"signature_version": "s3v4"}], ids=["default", "v4"])
 def test_presigned_urls(world: S3TestServer, bucket: str, config: dict[str, str]) -> None:
-    """Without a word about it boto3 presigns with version 2 in us-east-1."""
+    """By default, boto3 presigns with Signature Version 2 in us-east-1."""
     signer = client_of(world, **config)
     name = {"Bucket": bucket, "Key": "p/ü +%"}
     url = signer.generate_presigned_url("put_object", Params={**name, "Metadata": {"a": "b"}})
@@ -705,10 +705,10 @@ def test_presigned_urls(world: S3TestServer, bucket: str, config: dict[str, str]
 @pytest.mark.parametrize(
     ("claim", "status"), [("AAAAAA==", 200), ("AAAAAQ==", 400)], ids=["of nothing", "wrong"]
 )
-def test_a_url_signed_before_there_was_a_body(
+def test_empty_body_checksum_in_presigned_url_is_ignored(
     world: S3TestServer, bucket: str, claim: str, status: int
 ) -> None:
-    """The JavaScript SDK puts the CRC32 of no body into such a URL; any other claim is held to."""
+    """The JavaScript SDK puts the CRC32 of an empty body into presigned URLs. Any other checksum is enforced."""
     host, query = f"127.0.0.1:{world.port}", [("x-amz-checksum-crc32", claim)]
     path = presign(
         "PUT", host, f"/{bucket}/k", query, ROOT, ROOT_SECRET, "us-east-1", time.time(), 60
@@ -720,7 +720,7 @@ def test_a_url_signed_before_there_was_a_body(
         assert error.code == status and b"<Code>BadDigest</Code>" in error.read()
 
 
-def test_denied_wrong_and_unavailable_are_three_things(
+def test_authentication_and_authorization_errors_differ(
     world: S3TestServer, s3: Any, bucket: str
 ) -> None:
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
@@ -750,7 +750,7 @@ def test_denied_wrong_and_unavailable_are_three_things(
 @pytest.mark.parametrize(
     "row", [row for row in OPERATIONS if not row.implemented], ids=lambda r: r.name
 )
-def test_what_is_not_done_says_so_by_name(
+def test_unimplemented_operation_is_named_in_error(
     world: S3TestServer, s3: Any, bucket: str, row: Any
 ) -> None:
     from botocore.auth import S3SigV4Auth

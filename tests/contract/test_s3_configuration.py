@@ -1,4 +1,4 @@
-"""What clients set on buckets and objects after they are there, through boto3; botocore's model is the oracle."""
+"""Bucket and object subresources through boto3: tags, CORS, lifecycle, Object Lock and logging."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def bucket(s3: Any, request: pytest.FixtureRequest) -> str:
 
 
 def refused(call: Any, **arguments: Any) -> tuple[str, int]:
-    """(code, status) that a call is refused with."""
+    """Returns the error code and status of a call that must fail."""
     with pytest.raises(ClientError) as error:
         call(**arguments)
     return code_of(error)
@@ -42,7 +42,7 @@ def tag_set(**tags: str) -> dict[str, Any]:
 # ---- tags --------------------------------------------------------------------------------------------
 
 
-def test_tags_of_an_object(s3: Any, bucket: str) -> None:
+def test_object_tags(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     before = s3.put_object(**name, Body=b"content", Tagging="z=0", Metadata={"m": "1"})
     tags = tag_set(b="2 <&> ü", a="", z=" 1 ")
@@ -56,7 +56,7 @@ def test_tags_of_an_object(s3: Any, bucket: str) -> None:
     assert "TagCount" not in s3.head_object(**name)
 
 
-def test_tags_that_are_refused_change_nothing(s3: Any, bucket: str) -> None:
+def test_invalid_tags_change_nothing(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"", Tagging="a=1")
     tags = tag_set(**{f"t{n}": "" for n in range(11)})
@@ -74,7 +74,7 @@ def test_tags_that_are_refused_change_nothing(s3: Any, bucket: str) -> None:
 
 
 def control_of(world: S3TestServer, key: str = ROOT, secret: str = ROOT_SECRET) -> Any:
-    """A client of S3 Control. The account that it puts in front of the host needs no name service here."""
+    """Returns an S3 Control client that connects to loopback instead of resolving its account-prefixed host."""
     client = boto3.client(
         "s3control",
         endpoint_url=f"http://s3.test:{world.port}",
@@ -92,8 +92,8 @@ def control_of(world: S3TestServer, key: str = ROOT, secret: str = ROOT_SECRET) 
     return client
 
 
-def test_tags_of_a_bucket_by_s3_control(s3: Any, bucket: str, world: S3TestServer) -> None:
-    """So Terraform reads and writes them."""
+def test_bucket_tags_through_s3_control(s3: Any, bucket: str, world: S3TestServer) -> None:
+    """Terraform uses this API for bucket tags."""
     client = control_of(world)
     name = {"AccountId": "0" * 12, "ResourceArn": f"arn:aws:s3:::{bucket}"}
     assert client.list_tags_for_resource(**name)["Tags"] == []
@@ -117,7 +117,7 @@ def test_tags_of_a_bucket_by_s3_control(s3: Any, bucket: str, world: S3TestServe
         assert refused(call, **name, **more) == ("AccessDenied", 403)
     other = {**name, "ResourceArn": "arn:aws:s3:us-east-1:000000000000:accesspoint/a"}
     assert refused(client.list_tags_for_resource, **other) == ("MethodNotAllowed", 405)
-    # Clients in Go find the code one level deeper than those of S3.
+    # Go clients expect the error inside an ErrorResponse element.
     path = f"/v20180820/tags/arn%3Aaws%3As3%3A%3A%3A{bucket}"
     ask_it = http.client.HTTPConnection("127.0.0.1", world.port, timeout=10)
     ask_it.request("GET", path, headers={"x-amz-account-id": "0" * 12})
@@ -125,7 +125,7 @@ def test_tags_of_a_bucket_by_s3_control(s3: Any, bucket: str, world: S3TestServe
     ask_it.close()
 
 
-def test_tags_of_a_bucket(s3: Any, bucket: str) -> None:
+def test_bucket_tags(s3: Any, bucket: str) -> None:
     assert refused(s3.get_bucket_tagging, Bucket=bucket) == ("NoSuchTagSet", 404)
     tags = tag_set(**{f"t{n}": f" {n}\n" for n in range(50)})
     s3.put_bucket_tagging(Bucket=bucket, Tagging=tags)
@@ -141,7 +141,7 @@ def test_tags_of_a_bucket(s3: Any, bucket: str) -> None:
     )
 
 
-# ---- documents that are kept ---------------------------------------------------------------------------
+# ---- stored configurations ----
 CORS_RULES = [
     {"AllowedMethods": ["GET"], "AllowedOrigins": ["https://*.shop"], "ExposeHeaders": ["ETag"]},
     {
@@ -155,7 +155,7 @@ CORS_RULES = [
 ]
 
 
-def test_cors_is_kept_and_checked(s3: Any, bucket: str) -> None:
+def test_cors_is_stored_and_validated(s3: Any, bucket: str) -> None:
     missing = ("NoSuchCORSConfiguration", 404)
     assert refused(s3.get_bucket_cors, Bucket=bucket) == missing
     s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": CORS_RULES})
@@ -173,7 +173,7 @@ def test_cors_is_kept_and_checked(s3: Any, bucket: str) -> None:
 
 
 def ask(world: S3TestServer, method: str, path: str, **headers: str) -> tuple[int, dict[str, str]]:
-    """(status, Access-Control headers without that prefix) of an unsigned request."""
+    """Sends an unsigned request. Returns the status and the Access-Control-* headers without their prefix."""
     named = {name.replace("_", "-"): value for name, value in headers.items()}
     connection = http.client.HTTPConnection("127.0.0.1", world.port, timeout=10)
     try:
@@ -189,9 +189,7 @@ def ask(world: S3TestServer, method: str, path: str, **headers: str) -> tuple[in
         connection.close()
 
 
-def test_preflights_and_the_headers_of_what_follows(
-    world: S3TestServer, s3: Any, bucket: str
-) -> None:
+def test_preflight_and_cors_response_headers(world: S3TestServer, s3: Any, bucket: str) -> None:
     path = f"/{bucket}/k"
     wants = {"Access_Control_Request_Method": "PUT"}
     assert ask(world, "OPTIONS", path, Origin="https://a.shop", **wants) == (403, {})
@@ -216,7 +214,7 @@ def test_preflights_and_the_headers_of_what_follows(
         assert ask(world, "OPTIONS", path, **headers) == (403, {})
     assert ask(world, "OPTIONS", path, **wants) == (400, {})
     assert ask(world, "OPTIONS", path, Origin="https://a.shop") == (400, {})
-    # Whatever the answer is, the page may read it where a rule fits.
+    # A matching rule adds its headers to error responses too.
     page = {"allow-origin": "https://x.shop", "allow-methods": "GET", "expose-headers": "ETag"}
     page["allow-credentials"] = "true"
     assert ask(world, "GET", path, Origin="https://x.shop") == (403, page)
@@ -225,7 +223,7 @@ def test_preflights_and_the_headers_of_what_follows(
     assert ask(world, "HEAD", path, Origin="null")[1]["allow-origin"] == "*"
 
 
-def test_lifecycle_rules_are_kept_checked_and_told(s3: Any, bucket: str) -> None:
+def test_lifecycle_rules_are_stored_validated_and_reported(s3: Any, bucket: str) -> None:
     missing = ("NoSuchLifecycleConfiguration", 404)
     assert refused(s3.get_bucket_lifecycle_configuration, Bucket=bucket) == missing
     both = {"Prefix": "tmp/", "Tags": [{"Key": "a", "Value": "b"}], "ObjectSizeLessThan": 99}
@@ -273,14 +271,14 @@ def test_lifecycle_rules_are_kept_checked_and_told(s3: Any, bucket: str) -> None
         put(base | days | {"ID": "1"}, base | days | {"ID": "1"})
     assert code_of(error) == ("InvalidArgument", 400)
     assert s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"] == rules
-    put(base | days)  # a rule without a name gets one
+    put(base | days)  # a rule without an ID gets one
     assert s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"][0]["ID"]
     s3.delete_bucket_lifecycle(Bucket=bucket)
     assert refused(s3.get_bucket_lifecycle_configuration, Bucket=bucket) == missing
 
 
-def test_the_smallest_size_for_transitions_reads_back(s3: Any, bucket: str) -> None:
-    """Terraform waits for it after each change of the rules."""
+def test_transition_minimum_size_round_trip(s3: Any, bucket: str) -> None:
+    """Terraform polls for this value after each change of the rules."""
     rule = {"Filter": {"Prefix": ""}, "Status": "Enabled", "Expiration": {"Days": 1}}
     wanted: dict[str, Any] = {"Bucket": bucket, "LifecycleConfiguration": {"Rules": [rule]}}
     name = "TransitionDefaultMinimumObjectSize"
@@ -298,7 +296,7 @@ def test_object_lock(s3: Any, world: S3TestServer) -> None:
     object_lock_scenario.tell(s3, s3, "locked-bucket")
 
 
-def test_a_lock_needs_its_permissions(s3: Any, world: S3TestServer) -> None:
+def test_object_lock_permissions(s3: Any, world: S3TestServer) -> None:
     guest = client_of(world, *world.guest_key)
     at = {"Bucket": "guarded-bucket", "Key": "k"}
     s3.create_bucket(Bucket=at["Bucket"], ObjectLockEnabledForBucket=True)
@@ -317,7 +315,7 @@ def test_a_lock_needs_its_permissions(s3: Any, world: S3TestServer) -> None:
         guest.delete_object(**named, BypassGovernanceRetention=True)
 
 
-def test_requests_to_a_bucket_with_an_access_log(s3: Any, bucket: str, world: S3TestServer) -> None:
+def test_access_log_lines(s3: Any, bucket: str, world: S3TestServer) -> None:
     target = {"TargetBucket": bucket, "TargetPrefix": "log/"}
     setting = {"Bucket": bucket, "BucketLoggingStatus": {"LoggingEnabled": target}}
     assert "LoggingEnabled" not in s3.get_bucket_logging(Bucket=bucket)
@@ -348,7 +346,7 @@ def test_requests_to_a_bucket_with_an_access_log(s3: Any, bucket: str, world: S3
     assert "after" not in world.store.access_lines[-1]
 
 
-def test_names_of_an_access_log(s3: Any, bucket: str, world: S3TestServer) -> None:
+def test_access_log_key_formats(s3: Any, bucket: str, world: S3TestServer) -> None:
     def target(**form: Any) -> dict[str, Any]:
         enabled = {"TargetBucket": bucket, "TargetPrefix": "log/", "TargetObjectKeyFormat": form}
         return {"Bucket": bucket, "BucketLoggingStatus": {"LoggingEnabled": enabled}}
@@ -378,7 +376,7 @@ def test_names_of_an_access_log(s3: Any, bucket: str, world: S3TestServer) -> No
         assert refused(s3.put_bucket_logging, **target(**wrong)) == ("MalformedXML", 400)
 
 
-def test_an_access_log_goes_only_where_its_writer_may_write(
+def test_access_log_target_requires_write_permission(
     s3: Any, bucket: str, world: S3TestServer
 ) -> None:
     def setting(**target: Any) -> dict[str, Any]:
@@ -396,7 +394,7 @@ def test_an_access_log_goes_only_where_its_writer_may_write(
         guest.put_bucket_logging(**setting())
 
 
-def test_types_of_encryption_are_not_blocked(s3: Any, bucket: str) -> None:
+def test_blocked_encryption_types_are_not_implemented(s3: Any, bucket: str) -> None:
     def rule(blocked: str) -> dict[str, Any]:
         default = {"SSEAlgorithm": "AES256"}
         types = {"EncryptionType": [blocked]}
@@ -409,7 +407,7 @@ def test_types_of_encryption_are_not_blocked(s3: Any, bucket: str) -> None:
     assert refused(s3.put_bucket_encryption, **rule("SSE-C")) == ("NotImplemented", 501)
 
 
-def test_what_nobody_carries_out_is_not_taken(s3: Any, bucket: str) -> None:
+def test_unimplemented_settings_are_rejected(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket}
     assert "Status" not in s3.get_bucket_accelerate_configuration(**name)
     s3.put_bucket_accelerate_configuration(**name, AccelerateConfiguration={"Status": "Suspended"})

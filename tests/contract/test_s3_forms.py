@@ -1,4 +1,4 @@
-"""Uploads by HTML forms: signed by boto3, encoded by httpx as browsers do it."""
+"""POST uploads that boto3 signs and httpx encodes as a browser would."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def send(
     behind: dict[str, str] | None = None,
     **fields: str,
 ) -> httpx.Response:
-    """A form that boto3 signed. Every field is covered by a condition, unless `conditions` are given."""
+    """Posts a signed form. Unless `conditions` are given, the policy has one for each field."""
     named = {name.replace("_", "-"): value for name, value in fields.items()}
     if conditions is None:
         conditions = [{name: value} for name, value in named.items()]
@@ -93,7 +93,7 @@ def test_files_of_every_size(s3: Any, bucket: str, size: int) -> None:
     assert s3.list_multipart_uploads(Bucket=bucket).get("Uploads") is None
 
 
-def test_what_is_answered(s3: Any, bucket: str) -> None:
+def test_success_action_status_and_redirect(s3: Any, bucket: str) -> None:
     for status, expected in (("200", 200), ("201", 201), ("204", 204), ("404", 204)):
         answer = sent_with(s3, bucket, {"success_action_status": status})
         assert answer.status_code == expected
@@ -119,7 +119,7 @@ def sent_with(s3: Any, bucket: str, fields: dict[str, str]) -> httpx.Response:
     return post(form["url"], form["fields"], b"x")
 
 
-def test_forms_that_are_refused_store_nothing(s3: Any, bucket: str) -> None:
+def test_rejected_forms_store_nothing(s3: Any, bucket: str) -> None:
     form = s3.generate_presigned_post(
         bucket, "k", Conditions=[["content-length-range", 5, 6 * MIB]], ExpiresIn=60
     )
@@ -152,7 +152,7 @@ def test_forms_that_are_refused_store_nothing(s3: Any, bucket: str) -> None:
     assert s3.list_multipart_uploads(Bucket=bucket).get("Uploads") is None
 
 
-def test_who_may_send_a_form(world: S3TestServer, s3: Any, bucket: str) -> None:
+def test_form_permissions(world: S3TestServer, s3: Any, bucket: str) -> None:
     guest = client_of(world, *world.guest_key)
     assert code_of(send(guest, bucket, b"x")) == (403, "AccessDenied")
     put(s3, bucket, statement(bucket, "s3:PutObject", {"AWS": "000000000000"}))
@@ -164,7 +164,7 @@ def test_who_may_send_a_form(world: S3TestServer, s3: Any, bucket: str) -> None:
     assert s3.get_object(Bucket=bucket, Key="by-nobody")["Body"].read() == b"x"
 
 
-def test_tags_lists_and_checksums_of_a_form(s3: Any) -> None:
+def test_form_with_tags_acl_and_checksum(s3: Any) -> None:
     s3.create_bucket(Bucket="form-lists", ObjectOwnership="ObjectWriter")
     tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>1 &amp;</Value></Tag></TagSet></Tagging>"
     right, wrong = checksum("SHA256", b"x"), checksum("SHA256", b"y")
@@ -180,7 +180,7 @@ def test_tags_lists_and_checksums_of_a_form(s3: Any) -> None:
 
 
 @pytest.mark.parametrize("size", [10, 5 * MIB + 1])
-def test_a_file_under_a_key_of_the_client(s3: Any, bucket: str, size: int) -> None:
+def test_form_with_sse_c(s3: Any, bucket: str, size: int) -> None:
     key = bytes(range(32))
     encoded = [base64.b64encode(text).decode() for text in (key, hashlib.md5(key).digest())]
     prefix = "x_amz_server_side_encryption_customer_"
@@ -194,7 +194,7 @@ def test_a_file_under_a_key_of_the_client(s3: Any, bucket: str, size: int) -> No
 
 
 def test_forms_of_signature_version_2(world: S3TestServer, bucket: str) -> None:
-    """As boto3 makes them unless it is told otherwise."""
+    """This is boto3's default."""
     form = client_of(world).generate_presigned_post(bucket, "k", ExpiresIn=60)
     url, fields = form["url"], form["fields"]
     assert fields.keys() == {"key", "AWSAccessKeyId", "policy", "signature"}

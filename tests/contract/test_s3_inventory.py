@@ -1,4 +1,4 @@
-"""Inventory configurations through boto3: what is written reads back, and what nobody carries out is refused."""
+"""Inventory configurations through boto3."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def refused(call: Any, *args: Any, **named: Any) -> tuple[str, int]:
     return answer["Error"]["Code"], answer["ResponseMetadata"]["HTTPStatusCode"]
 
 
-def test_a_configuration_reads_back_until_it_is_deleted(s3: Any) -> None:
+def test_configuration_round_trip(s3: Any) -> None:
     full = configuration(
         "full",
         Filter={"Prefix": "2026/ü&"},
@@ -110,17 +110,17 @@ def test_configurations_are_listed_in_pages(s3: Any) -> None:
         ({"Id": "a/b"}, "InvalidConfigurationId", 400),
     ],
 )
-def test_what_is_not_carried_out_is_refused(
+def test_invalid_and_unimplemented_configurations_are_rejected(
     s3: Any, changes: dict[str, Any], code: str, status: int
 ) -> None:
     assert refused(put, s3, configuration(**changes)) == (code, status)
 
 
-def test_an_id_names_its_own_document(s3: Any) -> None:
+def test_id_must_match_document(s3: Any) -> None:
     assert refused(put, s3, configuration(), "weekly") == ("IdMismatch", 400)
 
 
-def test_a_report_goes_only_where_its_writer_may_write(s3: Any, world: S3TestServer) -> None:
+def test_destination_requires_write_permission(s3: Any, world: S3TestServer) -> None:
     guest = client_of(world, *world.guest_key)
     with world.guest_allowed("s3:PutInventoryConfiguration"):
         assert refused(put, guest, configuration()) == ("AccessDenied", 403)

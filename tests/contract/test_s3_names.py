@@ -1,4 +1,4 @@
-"""Buckets that are named like pages of ours are buckets like any other; the pages stay where they are."""
+"""Buckets named like the server's own paths work normally, and those paths keep working."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def world() -> Iterator[S3TestServer]:
 
 
 def by_host(world: S3TestServer) -> Any:
-    """A client that names the bucket in the host, for which the loopback stands in."""
+    """Returns a virtual-hosted-style client that connects to loopback."""
     client = boto3.client(
         "s3",
         endpoint_url=f"http://{DOMAIN}:{world.port}",
@@ -55,7 +55,9 @@ def by_host(world: S3TestServer) -> Any:
 
 @pytest.mark.parametrize("virtual", [False, True], ids=["path", "host"])
 @pytest.mark.parametrize("name", NAMES)
-def test_a_bucket_may_be_named_like_a_page(world: S3TestServer, name: str, virtual: bool) -> None:
+def test_bucket_may_be_named_like_a_server_path(
+    world: S3TestServer, name: str, virtual: bool
+) -> None:
     s3 = by_host(world) if virtual else client_of(world)
     s3.create_bucket(Bucket=name)
     assert s3.head_bucket(Bucket=name)["BucketRegion"] == "us-east-1"
@@ -76,7 +78,9 @@ def test_a_bucket_may_be_named_like_a_page(world: S3TestServer, name: str, virtu
 
 
 @pytest.mark.parametrize("version", ["s3", "s3v4"])
-def test_links_and_forms_reach_such_a_bucket(world: S3TestServer, version: str) -> None:
+def test_presigned_urls_and_forms_reach_bucket_named_like_a_server_path(
+    world: S3TestServer, version: str
+) -> None:
     s3, signs = client_of(world), client_of(world, signature_version=version)
     for name, key, page in (("health", "live", b"status"), ("metrics", "", b"up 1")):
         s3.create_bucket(Bucket=name)
@@ -86,7 +90,7 @@ def test_links_and_forms_reach_such_a_bucket(world: S3TestServer, version: str) 
         asked = ("get_object", {"Key": key}) if key else ("list_objects", {})
         link = signs.generate_presigned_url(asked[0], Params={"Bucket": name, **asked[1]})
         assert (b"an object" if key else b"<Key>live</Key>") in httpx.get(link).content
-        # Without a signature the address is the page's, whatever the bucket allows.
+        # An unsigned request gets the server's own page, even if the bucket is public.
         everybody = {"Effect": "Allow", "Principal": "*", "Action": "s3:*"}
         everybody["Resource"] = [f"arn:aws:s3:::{name}", f"arn:aws:s3:::{name}/*"]  # type: ignore[assignment]
         s3.put_bucket_policy(Bucket=name, Policy=json.dumps({"Statement": everybody}))
@@ -101,7 +105,7 @@ def test_links_and_forms_reach_such_a_bucket(world: S3TestServer, version: str) 
 
 
 @pytest.mark.parametrize("region", ["auto", "eu-west-1"])
-def test_who_signs_for_another_region_is_told_which(world: S3TestServer, region: str) -> None:
+def test_wrong_region_error_names_the_region(world: S3TestServer, region: str) -> None:
     s3 = boto3.client(
         "s3",
         endpoint_url=f"http://127.0.0.1:{world.port}",

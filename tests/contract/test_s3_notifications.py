@@ -1,4 +1,4 @@
-"""Notifications of buckets: what boto3 configures, and the events that its requests make."""
+"""Bucket notifications: their configuration and the events that requests queue."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def configure(world: S3TestServer, *queues: dict[str, Any]) -> None:
 
 
 def queued() -> list[tuple[str, str, str]]:
-    """(webhook, event, key) of what was kept since."""
+    """Returns the queued events as (webhook, event name, key)."""
     return [(e.target, json.loads(e.record)["eventName"], e.key) for e in QUEUED]
 
 
@@ -104,7 +104,7 @@ def test_filters_choose_keys_and_webhooks(world: S3TestServer) -> None:
     ]
 
 
-def test_versions_have_events_of_their_own(world: S3TestServer) -> None:
+def test_events_in_versioned_bucket(world: S3TestServer) -> None:
     s3 = client_of(world)
     at = {"Bucket": "versions"}
     s3.create_bucket(**at)
@@ -124,7 +124,7 @@ def test_versions_have_events_of_their_own(world: S3TestServer) -> None:
     assert ids[0] == ids[2] == version != ids[1]
 
 
-def test_what_cannot_be_told_is_refused(world: S3TestServer) -> None:
+def test_invalid_configurations_are_rejected(world: S3TestServer) -> None:
     put = client_of(world).put_bucket_notification_configuration
     for wrong, answer in (
         (queue("nobody", "ObjectCreated:*"), ("InvalidArgument", 400)),

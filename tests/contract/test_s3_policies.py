@@ -1,4 +1,4 @@
-"""Bucket policies and the public access block, through boto3, with three callers: root, a user and nobody."""
+"""Bucket policies and Block Public Access, as seen by root, a user and anonymous callers."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_a_policy_reads_back_as_it_was_written(s3: Any, bucket: str) -> None:
     assert refused(s3.get_bucket_policy, Bucket=bucket) == ("NoSuchBucketPolicy", 404)
 
 
-def test_what_nobody_understands_is_refused_when_written(s3: Any, bucket: str) -> None:
+def test_malformed_policies_are_rejected(s3: Any, bucket: str) -> None:
     good = statement(bucket, "s3:GetObject")
     for bad in (
         good | {"Efect": "Allow"},
@@ -77,7 +77,7 @@ def test_anonymous_requests_where_a_policy_allows_them(s3: Any, nobody: Any, buc
     for call, arguments in (
         (nobody.put_object, {**name, "Body": b"x"}),
         (nobody.list_objects_v2, {"Bucket": bucket}),
-        (nobody.get_object, {"Bucket": bucket, "Key": "not there"}),  # may not list, may not learn
+        (nobody.get_object, {"Bucket": bucket, "Key": "not there"}),  # a 404 needs s3:ListBucket
         (nobody.get_object_tagging, name),
         (nobody.get_bucket_policy, {"Bucket": bucket}),
     ):
@@ -95,8 +95,9 @@ def test_anonymous_requests_where_a_policy_allows_them(s3: Any, nobody: Any, buc
     ("proxies", "said", "inside"),
     [((), "10.1.2.3", False), (("127.0.0.0/8",), "10.1.2.3", True), (("127.0.0.0/8",), "", False)],
 )
-def test_where_a_request_comes_from(proxies: tuple[str, ...], said: str, inside: bool) -> None:
-    """A header says it only where a trusted proxy wrote it."""
+def test_source_ip_header_is_used_only_from_trusted_proxy(
+    proxies: tuple[str, ...], said: str, inside: bool
+) -> None:
     with listening(S3TestServer(FakeSettings(trusted_proxies=proxies))) as world:
         s3 = client_of(world)
         s3.create_bucket(Bucket="photos")
@@ -123,7 +124,7 @@ def test_an_explicit_deny_wins(world: S3TestServer, s3: Any, guest: Any, bucket:
             guest.get_object_tagging(**name)
         put(s3, bucket, statement(bucket, "s3:*", {"AWS": GUEST_ARN}, Effect="Deny"))
         assert refused(guest.get_object, **name) == DENIED
-        assert s3.get_object(**name)["Body"].read() == b"content"  # nobody locks root out
+        assert s3.get_object(**name)["Body"].read() == b"content"  # root cannot be locked out
 
 
 def test_conditions_on_tags(s3: Any, guest: Any, bucket: str) -> None:
@@ -153,10 +154,9 @@ def test_conditions_on_tags(s3: Any, guest: Any, bucket: str) -> None:
     assert refused(guest.get_object, Bucket=bucket, Key="none") == DENIED
 
 
-def test_denied_wrong_and_unavailable_are_three_things(
+def test_unreadable_policy_gives_503_instead_of_403(
     world: S3TestServer, s3: Any, guest: Any, bucket: str
 ) -> None:
-    """A node that cannot know the bucket's policy says neither yes nor no."""
     put(s3, bucket, statement(bucket, "s3:GetObject"))
     name = {"Bucket": bucket, "Key": "k"}
     wrong = client_of(world, world.guest_key[0], "wrong")

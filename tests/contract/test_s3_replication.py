@@ -1,4 +1,4 @@
-"""Replication as boto3 configures it, and what the other side sees of it, over real sockets."""
+"""Replication configuration through boto3, and receiving replicas over sockets."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def status_of(world: S3TestServer, key: str, **more: str) -> str:
     return client.head_object(**AT, Key=key).get("ReplicationStatus", "")
 
 
-def test_a_configuration_reads_back_and_goes(world: S3TestServer) -> None:
+def test_configuration_round_trip(world: S3TestServer) -> None:
     client = client_of(world)
     document = configure(world, rule(), rule("far", "arn:aws:s3:far::other", Priority=2))
     assert client.get_bucket_replication(**AT)["ReplicationConfiguration"] == document
@@ -93,7 +93,7 @@ def test_rules_choose_versions_by_prefix_and_tags(world: S3TestServer) -> None:
     assert (status_of(world, "b"), status_of(world, "a")) == ("PENDING", "")
 
 
-def test_what_cannot_be_replicated_is_refused(world: S3TestServer) -> None:
+def test_invalid_configurations_are_rejected(world: S3TestServer) -> None:
     put = client_of(world).put_bucket_replication
     tag = {"Tag": {"Key": "x", "Value": "1"}}
     slow = {"Bucket": "arn:aws:s3:::there", "Metrics": {"Status": "Enabled"}}

@@ -1,4 +1,4 @@
-"""What botocore's model lets a request say is done, refused by its name, or listed as harmless with its reason."""
+"""Every request parameter in botocore's model is implemented, rejected by name, or listed as safe to ignore."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ HOST = "127.0.0.1:9000"
 
 
 def said(operation: str) -> dict[str, str]:
-    """What a request may say beside its address and its body: the names on the wire, and where they stand."""
+    """Maps the operation's header and query parameter names to their locations."""
     if operation not in MODEL.operation_names:
         return {}
     shape = MODEL.operation_model(operation).input_shape
@@ -36,7 +36,7 @@ def said(operation: str) -> dict[str, str]:
 
 
 class Recorded(dict[str, str]):
-    """Notes which names somebody asks for."""
+    """A dict that records the keys that are looked up."""
 
     def __init__(self, given: dict[str, str], asked: set[str]) -> None:
         super().__init__(given)
@@ -56,7 +56,7 @@ class Recorded(dict[str, str]):
 
 
 def send(world: S3TestServer, wanted: Ask) -> httpx.Response:
-    """Signed as root, past the sockets."""
+    """Signs a request as root and passes it directly to the ASGI application."""
     headers = {"host": HOST, **wanted.headers}
     signature = sign_headers(
         wanted.method,
@@ -88,7 +88,7 @@ def plain(method: str, path: str, body: bytes = b"", **more: Any) -> Ask:
     return Ask(name="", method=method, path=path, body=body, bound_s=1.0, **more)
 
 
-# Of operations that read what is asked behind their document alone.
+# Valid bodies for operations that read some parameters only after parsing the body.
 DOCUMENTS = {
     "PutBucketInventoryConfiguration": (
         "<InventoryConfiguration><Destination><S3BucketDestination><Bucket>arn:aws:s3:::bucket</Bucket>"
@@ -103,7 +103,7 @@ DOCUMENTS = {
     ),
     "PutObjectTagging": "<Tagging><TagSet/></Tagging>",
 }
-# Read where others pay for a bucket: tests/contract/test_s3_requester_pays.py.
+# Read only for Requester Pays buckets; see test_s3_requester_pays.py.
 ELSEWHERE = {"x-amz-request-payer"}
 
 
@@ -128,7 +128,7 @@ def example(world: S3TestServer, operation: str) -> Ask:
         wanted = replace(wanted, body=DOCUMENTS[operation].encode())
     if operation == "ListMultipartUploads":
         wanted = replace(wanted, query=(*wanted.query, ("key-marker", "a")))
-    if operation == "GetObjectAttributes":  # of an object that has parts
+    if operation == "GetObjectAttributes":  # needs a multipart object
         completes = next(
             ask for ask in s3_asks(upload, etag) if ask.name == "CompleteMultipartUpload"
         )
@@ -139,7 +139,7 @@ def example(world: S3TestServer, operation: str) -> Ask:
 
 @pytest.fixture
 def asked(monkeypatch: pytest.MonkeyPatch) -> set[str]:
-    """The names of headers and parameters that requests are asked for."""
+    """The header and query parameter names that the server looks up."""
     found: set[str] = set()
     header_map, parse_query = routing.header_map, routing.parse_query
 
@@ -156,7 +156,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> set[str]:
 
 
 @pytest.mark.parametrize("operation", [row.name for row in IMPLEMENTED if said(row.name)])
-def test_each_member_of_a_request_is_done_or_refused_or_harmless(
+def test_every_parameter_is_read_rejected_or_listed_as_ignored(
     world: S3TestServer, operation: str, asked: set[str]
 ) -> None:
     wanted = example(world, operation)
@@ -170,7 +170,7 @@ def test_each_member_of_a_request_is_done_or_refused_or_harmless(
     for name, where in said(operation).items():
         if name.lower() in asked | harmless:
             continue
-        # Nobody looked for it: then somebody must when it is there, or refuse a value that nobody understands.
+        # The server did not look it up, so when it is present the server must read it or reject it.
         if where == "header":
             changed = replace(wanted, headers={**wanted.headers, name: "?"})
         else:
@@ -187,7 +187,7 @@ def test_each_member_of_a_request_is_done_or_refused_or_harmless(
         assert name.lower() in asked or refused, f"nobody reads {name}"
 
 
-def test_the_table_says_each_thing_once() -> None:
+def test_header_tables_are_disjoint_and_in_the_model() -> None:
     tables = (
         header_support.SUPPORTED,
         header_support.REFUSED.keys(),
@@ -201,7 +201,7 @@ def test_the_table_says_each_thing_once() -> None:
 
 
 @pytest.mark.parametrize("name", header_support.REFUSED)
-def test_a_value_that_asks_for_nothing_is_taken(name: str) -> None:
+def test_unsupported_header_is_accepted_with_its_neutral_value(name: str) -> None:
     nothing = header_support.REFUSED[name]
     header_support.check({name: nothing} if nothing else {})
     with pytest.raises(CodedError, match=name):
@@ -220,7 +220,7 @@ def test_a_value_that_asks_for_nothing_is_taken(name: str) -> None:
         ("x-forwarded-proto", True),
     ],
 )
-def test_what_newer_clients_say_is_refused_where_it_is_a_promise(
+def test_unknown_header_that_implies_a_guarantee_is_rejected(
     world: S3TestServer, name: str, taken: bool
 ) -> None:
     put = example(world, "PutObject")
@@ -231,8 +231,7 @@ def test_what_newer_clients_say_is_refused_where_it_is_a_promise(
         assert f"<Header>{name}</Header>" in answer.text
 
 
-def test_a_version_that_wants_an_event_hold_is_not_taken_without_it(world: S3TestServer) -> None:
-    """Neither in a header nor in the query of a link."""
+def test_event_hold_is_rejected_in_header_and_query(world: S3TestServer) -> None:
     put = example(world, "PutObject")
     name, path = "x-amz-object-lock-event-hold", "/bucket/held"
     for changed in (
@@ -243,7 +242,7 @@ def test_a_version_that_wants_an_event_hold_is_not_taken_without_it(world: S3Tes
     assert send(world, plain("HEAD", path)).status_code == 404
 
 
-def test_a_form_cannot_say_more_than_a_header() -> None:
+def test_unsupported_header_is_rejected_as_form_field() -> None:
     with listening(S3TestServer()) as world:
         s3 = client_of(world)
         s3.create_bucket(Bucket="forms")
@@ -254,8 +253,8 @@ def test_a_form_cannot_say_more_than_a_header() -> None:
         assert "Contents" not in s3.list_objects_v2(Bucket="forms")
 
 
-def test_documents_that_no_grammar_reads_know_their_elements() -> None:
-    """The others are held against the model in tests/property/test_s3_configuration.py."""
+def test_hand_parsed_documents_match_the_model() -> None:
+    """tests/property/test_s3_configuration.py checks the other documents against the model."""
     known = {
         "CreateBucket": {"LocationConstraint", "Tags"},
         "DeleteObjects": {"Objects", "Quiet"},

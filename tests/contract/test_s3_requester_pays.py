@@ -1,4 +1,4 @@
-"""A bucket whose requesters pay, through boto3: its owner, a user of its account, another account, and nobody."""
+"""Requester Pays, as seen by the owner, a user of the same account, another account and anonymous callers."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ KEY = {**BUCKET, "Key": "k"}
 class Callers:
     owner: Any
     colleague: Any  # a user of the owner's account
-    stranger: Any  # of another account
-    stranger_by_version_2: Any  # as boto3 presigns by default
+    stranger: Any  # another account
+    stranger_by_version_2: Any  # boto3's default for presigning
     strangers_key: tuple[str, str]
     nobody: Any
 
@@ -45,7 +45,7 @@ def set_payer(owner: Any, payer: str) -> None:
 
 @pytest.fixture(scope="module")
 def callers() -> Iterator[Callers]:
-    """The bucket's policy lets everybody do everything; its owner has set that requesters pay."""
+    """Creates a Requester Pays bucket whose policy allows everything to all principals."""
     world = S3TestServer()
 
     def client(key: str = "", secret: str = "", version: Any = "s3v4") -> Any:
@@ -88,13 +88,13 @@ def callers() -> Iterator[Callers]:
         )
 
 
-def test_who_pays_reads_back_and_is_for_the_owner_to_say(callers: Callers) -> None:
+def test_only_owning_account_sets_payer(callers: Callers) -> None:
     owner, stranger = callers.owner, callers.stranger
     assert stranger.get_bucket_request_payment(**OWN)["Payer"] == "BucketOwner"
     assert owner.get_bucket_request_payment(**BUCKET)["Payer"] == "Requester"
     wrong = {"RequestPaymentConfiguration": {"Payer": "requester"}}
     assert refused(owner.put_bucket_request_payment, **BUCKET, **wrong) == ("MalformedXML", 400)
-    for other in (stranger, callers.nobody):  # whom the policy would let
+    for other in (stranger, callers.nobody):  # although the policy allows it
         with pytest.raises(other.exceptions.ClientError, match="AccessDenied"):
             set_payer(other, "BucketOwner")
     assert owner.get_bucket_request_payment(**BUCKET)["Payer"] == "Requester"
@@ -121,7 +121,7 @@ def test_who_pays_reads_back_and_is_for_the_owner_to_say(callers: Callers) -> No
         ("delete_object", {**BUCKET, "Key": "gone"}, True),
     ],
 )
-def test_others_say_that_they_pay(
+def test_other_accounts_must_agree_to_pay(
     callers: Callers, name: str, arguments: dict[str, Any], told: bool
 ) -> None:
     for free in (callers.owner, callers.colleague):
@@ -132,25 +132,24 @@ def test_others_say_that_they_pay(
     assert ask(**arguments, **PAYS).get("RequestCharged") == ("requester" if told else None)
 
 
-def test_what_is_not_an_object_nor_a_listing_costs_nothing(callers: Callers) -> None:
+def test_bucket_metadata_requests_are_free(callers: Callers) -> None:
     callers.stranger.head_bucket(**BUCKET)
     assert callers.stranger.get_bucket_request_payment(**BUCKET)["Payer"] == "Requester"
 
 
-def test_to_pay_opens_nothing(callers: Callers) -> None:
-    """Policies decide as before, and who was refused was not charged."""
+def test_paying_grants_no_access(callers: Callers) -> None:
     callers.owner.create_bucket(Bucket="closed")
     paid = {"RequestPaymentConfiguration": {"Payer": "Requester"}}
     callers.owner.put_bucket_request_payment(Bucket="closed", **paid)
     with pytest.raises(callers.stranger.exceptions.ClientError) as error:
         callers.stranger.list_objects_v2(Bucket="closed", **PAYS)
     answer = error.value.response
-    assert answer["Error"]["Message"] == "Access Denied"  # not that it should pay
+    assert answer["Error"]["Message"] == "Access Denied"  # without a hint to pay
     assert "x-amz-request-charged" not in answer["ResponseMetadata"]["HTTPHeaders"]
 
 
 def test_presigned_urls(callers: Callers) -> None:
-    """They say so in their query; those that boto3 signs by version 4 want the header with them."""
+    """The payer is in the query. URLs that boto3 signs with version 4 also need the header."""
     asked = {"ClientMethod": "get_object", "Params": {**KEY, **PAYS}}
     host = callers.stranger.meta.endpoint_url.removeprefix("http://")
     query = [("x-amz-request-payer", "requester")]
@@ -174,12 +173,12 @@ def test_presigned_urls(callers: Callers) -> None:
     assert httpx.get(callers.owner.generate_presigned_url("get_object", Params=KEY)).is_success
 
 
-def test_copies_from_such_a_bucket(callers: Callers) -> None:
+def test_copy_from_requester_pays_bucket(callers: Callers) -> None:
     stranger = callers.stranger
     copy = {**OWN, "Key": "copy", "CopySource": KEY}
     assert refused(stranger.copy_object, **copy) == DENIED
     assert stranger.copy_object(**copy, **PAYS)["RequestCharged"] == "requester"
-    answer = stranger.get_object(**OWN, Key="copy", **PAYS)  # its own, where nobody is charged
+    answer = stranger.get_object(**OWN, Key="copy", **PAYS)  # its own bucket is free
     assert answer["Body"].read() == b"content" and "RequestCharged" not in answer
 
 
@@ -194,8 +193,8 @@ def test_each_key_of_a_delete_is_refused(callers: Callers) -> None:
     assert len(answer["Deleted"]) == 2 and answer["RequestCharged"] == "requester"
 
 
-def test_the_operations_are_those_of_the_model() -> None:
-    """Wherever somebody pays, a client can say so, and the answer as well where the model has it."""
+def test_charged_operations_match_model() -> None:
+    """The lists of charged operations match botocore's model."""
     model = botocore.session.get_session().get_service_model("s3")
     listings, silent = set(), set()
     for row in IMPLEMENTED:

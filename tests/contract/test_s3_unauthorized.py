@@ -1,4 +1,4 @@
-"""Every signed S3 operation asked by the wrong one, too late, or changed on its way: refused, and nothing happens."""
+"""Every S3 operation rejects unauthorized, expired and altered requests, without side effects."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from node.s3.types import Operation
 from tests.fakes.invalid_requests import BUCKET, KEY, Case, RawClient, good, ids
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
 
-# A form is signed in its fields (test_s3_forms.py), and a preflight never is.
+# A form is signed in its fields (test_s3_forms.py), and a preflight request is unsigned.
 SIGNED = [row for row in IMPLEMENTED if row.method != "OPTIONS" and row.name != "PostObject"]
-LATE_S = 16 * 60.0  # a clock may be wrong by 15 minutes
+LATE_S = 16 * 60.0  # the allowed clock skew is 15 minutes
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,7 +30,7 @@ class Keys:
 
 @dataclass(slots=True)
 class Stage:
-    """A bucket, an object and an upload of root's; `guest` may do nothing, `ended` were root's for a while."""
+    """A bucket, object and upload of root. `guest` has no permissions, and `ended` is an expired root session."""
 
     asker: RawClient
     upload: str
@@ -58,7 +58,7 @@ class Stage:
         )
 
     def link(self, case: Case, *, age_s: float) -> Case:
-        """The same as a URL that is good for a minute; all its headers are in the query."""
+        """Converts the case to a presigned URL that is valid for a minute, moving its headers to the query."""
         query = (*case.query, *case.headers)
         now_s = time.time() - age_s
         target = presign(
@@ -90,8 +90,8 @@ def stage() -> Iterator[Stage]:
         )
 
 
-def test_the_right_one_is_let_in(stage: Stage) -> None:
-    """Or the refusals below would say nothing."""
+def test_authorized_request_succeeds(stage: Stage) -> None:
+    """The control for the rejections below."""
     case = Case(label="the object", method="GET", path=f"/{BUCKET}/{KEY}")
     for right in (stage.signed(case), stage.link(case, age_s=30)):
         answer = stage.asker.ask(right)
@@ -99,7 +99,7 @@ def test_the_right_one_is_let_in(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("row", SIGNED, ids=ids)
-def test_an_operation_asked_by_the_wrong_one(row: Operation, stage: Stage) -> None:
+def test_unauthorized_request_is_rejected(row: Operation, stage: Stage) -> None:
     case, signed = good(row, stage.upload), stage.signed
     elsewhere = replace(case, path="/another-bucket")
     refused = [
@@ -109,7 +109,7 @@ def test_an_operation_asked_by_the_wrong_one(row: Operation, stage: Stage) -> No
         ("SignatureDoesNotMatch", 403, signed(case, Keys(secret=ROOT_SECRET[::-1]))),
         ("ExpiredToken", 400, signed(case, stage.ended)),
         ("AccessDenied", 403, stage.link(case, age_s=61)),
-        ("RequestTimeTooSkewed", 403, signed(case, late_s=LATE_S)),  # heard, and sent once more
+        ("RequestTimeTooSkewed", 403, signed(case, late_s=LATE_S)),  # a replay
         ("RequestTimeTooSkewed", 403, signed(case, late_s=-LATE_S)),
         ("SignatureDoesNotMatch", 403, replace(case, secret="", raw=signed(elsewhere).raw)),
         ("AuthorizationHeaderMalformed", 400, signed(case, region="eu-west-9")),
@@ -122,7 +122,7 @@ def test_an_operation_asked_by_the_wrong_one(row: Operation, stage: Stage) -> No
         answer = stage.asker.ask(wrong)
         assert answer is not None
         if row.name == "DeleteObjects" and code == "AccessDenied" and answer.status == 200:
-            status = 200  # it says so for each key
+            status = 200  # the error is reported for each key
         assert answer.status == status, (code, answer)
         assert answer.code == ("" if case.method == "HEAD" else code), (code, answer)
     there = stage.asker.ask(Case(label="is it there", method="GET", path=f"/{BUCKET}/{KEY}"))

@@ -1,4 +1,4 @@
-"""Buckets as web sites: what boto3 configures, a browser's plain requests get."""
+"""Static website hosting: boto3 configures it, and plain HTTP requests read it."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def configure(world: S3TestServer, **document: Any) -> None:
 def visit(
     world: S3TestServer, path: str, method: str = "GET", bucket: str = "site", **headers: str
 ) -> tuple[int, str, str]:
-    """(status, Location, body)"""
+    """Returns the status, Location header and body."""
     connection = http.client.HTTPConnection("127.0.0.1", world.port, timeout=10)
     try:
         connection.request(method, path, headers={"Host": f"{bucket}.web.s3.test:1"} | headers)
@@ -62,7 +62,7 @@ def visit(
 INDEX = {"IndexDocument": {"Suffix": "index.html"}}
 
 
-def test_paths_mean_documents(world: S3TestServer) -> None:
+def test_paths_map_to_documents(world: S3TestServer) -> None:
     configure(world, **INDEX)
     assert visit(world, "/") == (200, "", "home")
     assert visit(world, "/docs/") == (200, "", "docs")
@@ -73,21 +73,21 @@ def test_paths_mean_documents(world: S3TestServer) -> None:
     assert visit(world, "/", "PUT")[0] == 405
 
 
-def test_visitors_have_no_credentials_and_no_operations(world: S3TestServer) -> None:
+def test_credentials_and_operation_queries_are_ignored(world: S3TestServer) -> None:
     configure(world, **INDEX)
     for headers in ({"Authorization": "Basic YTpi"}, {"x-amz-security-token": "x"}):
         assert visit(world, "/?list-type=2&X-Amz-Signature=1", **headers) == (200, "", "home")
     status, _, text = visit(world, "/private/")
     assert status == 403 and "AccessDenied" in text and "secret" not in text
-    assert visit(world, "/private")[0] == 404  # not even that there is an index
+    assert visit(world, "/private")[0] == 404  # does not reveal the index document
 
 
-def test_errors_are_pages(world: S3TestServer) -> None:
+def test_error_pages(world: S3TestServer) -> None:
     configure(world, **INDEX)
     status, _, text = visit(world, "/none")
     assert status == 404 and "<h1>404 Not Found</h1>" in text and "Code: NoSuchKey" in text
     assert "NoSuchBucket" in visit(world, "/", bucket="nobody")[2]
-    assert "KeyTooLongError" in visit(world, f"/{'a' * 1020}/")[2]  # with its index
+    assert "KeyTooLongError" in visit(world, f"/{'a' * 1020}/")[2]  # too long with the index suffix
     assert visit(world, f"/{'a' * 1020}")[0] == 404
     configure(world, **INDEX, ErrorDocument={"Key": "sorry.html"})
     assert visit(world, "/none", Range="bytes=0-0") == (404, "", "sorry")
@@ -96,7 +96,7 @@ def test_errors_are_pages(world: S3TestServer) -> None:
     assert "Code: NoSuchKey" in visit(world, "/none")[2]
 
 
-def test_visitors_are_sent_elsewhere(world: S3TestServer) -> None:
+def test_redirect_rules(world: S3TestServer) -> None:
     configure(world, RedirectAllRequestsTo={"HostName": "example.com", "Protocol": "https"})
     assert visit(world, "/a%20b/c") == (301, "https://example.com/a%20b/c", "")
     moved = {"KeyPrefixEquals": "old/"}, {"ReplaceKeyPrefixWith": "new/", "HttpRedirectCode": "302"}
@@ -108,11 +108,11 @@ def test_visitors_are_sent_elsewhere(world: S3TestServer) -> None:
     assert visit(world, "/old/a") == (302, "/new/a", "")
     assert visit(world, "/safe/a") == (301, "https://site.web.s3.test:1/safe/a", "")
     assert visit(world, "/none") == (301, "//example.com/", "")
-    assert visit(world, "/x") == (301, "/%2Fexample.com", "")  # a path here, not another host
+    assert visit(world, "/x") == (301, "/%2Fexample.com", "")  # a local path, not another host
     assert visit(world, "/docs/") == (200, "", "docs")
 
 
-def test_what_the_cluster_cannot_read_now_is_no_page(
+def test_unavailable_store_is_not_hidden_by_error_document(
     world: S3TestServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def lost(*_: Any, **__: Any) -> None:
@@ -128,7 +128,7 @@ def test_what_the_cluster_cannot_read_now_is_no_page(
     assert visit(world, "/docs/") == (302, "//example.com/docs/", "")
 
 
-def test_an_object_may_send_its_visitors_elsewhere(world: S3TestServer) -> None:
+def test_object_redirect(world: S3TestServer) -> None:
     configure(world, **INDEX)
     s3 = client_of(world)
     moved = {**SITE, "Key": "moved.html"}
@@ -141,7 +141,7 @@ def test_an_object_may_send_its_visitors_elsewhere(world: S3TestServer) -> None:
     assert answer == ("InvalidRedirectLocation", 400)
 
 
-def test_pages_of_other_sites_ask_by_the_rules_of_cors(world: S3TestServer) -> None:
+def test_cors_applies_to_website(world: S3TestServer) -> None:
     configure(world, **INDEX)
     rule = {"AllowedMethods": ["GET"], "AllowedOrigins": ["http://other.test"]}
     client_of(world).put_bucket_cors(**SITE, CORSConfiguration={"CORSRules": [rule]})
@@ -150,7 +150,7 @@ def test_pages_of_other_sites_ask_by_the_rules_of_cors(world: S3TestServer) -> N
     assert visit(world, "/", "OPTIONS", Origin="http://third.test", **asked)[0] == 403
 
 
-def test_configurations_read_back_and_wrong_ones_are_refused(world: S3TestServer) -> None:
+def test_configuration_round_trip_and_validation(world: S3TestServer) -> None:
     s3 = client_of(world)
     document = INDEX | {"ErrorDocument": {"Key": "sorry.html"}}
     configure(world, **document)
@@ -185,9 +185,7 @@ def test_configurations_read_back_and_wrong_ones_are_refused(world: S3TestServer
         ({"ReplaceKeyPrefixWith": "new/"}, "/new/users/7%23"),
     ],
 )
-def test_a_rule_may_redirect_to_a_query_or_fragment_and_a_visitor_may_not(
-    world, redirect, location
-):
+def test_rule_may_add_query_or_fragment_but_request_path_may_not(world, redirect, location):
     rule = {"Condition": {"HttpErrorCodeReturnedEquals": "404"}, "Redirect": redirect}
     configure(world, **INDEX, RoutingRules=[rule])
     assert visit(world, "/users/7%23")[:2] == (301, location)

@@ -1,4 +1,4 @@
-"""One deed, one judgement, whatever door it comes through."""
+"""Only the owning account can manage a bucket's policy."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ def world() -> Iterator[S3TestServer]:
 
 
 def account(world: S3TestServer, name: str) -> tuple[str, Any]:
-    """The id of a new account, and S3 for its owner."""
+    """Creates an account and returns its ID and an S3 client for its owner."""
     changes = world.identity.changes
     made = world.in_loop(changes.create_account(name, deadline=world.clock.monotonic() + 10))
     return made.id, world.client("s3", made.access_keys[0].id, made.access_keys[0].secret)
 
 
-def test_a_buckets_policy_is_for_the_account_that_owns_it(world: S3TestServer) -> None:
-    """Whatever the policy gives to others: by it they would give themselves the rest."""
+def test_only_owning_account_manages_bucket_policy(world: S3TestServer) -> None:
+    """Otherwise another account could use the policy to grant itself more permissions."""
     _, owner = account(world, "owning")
     guest_id, guest = account(world, "visiting")
     _, stranger = account(world, "passing")

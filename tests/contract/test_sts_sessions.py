@@ -1,4 +1,4 @@
-"""Temporary credentials, other accounts and web identities on real sockets: what they open, and when they end."""
+"""Temporary credentials, MFA, accounts and web identities through boto3."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.contract.test_iam_botocore import ACCOUNT, checked_answers, code_of, 
 from tests.fakes.issuer import Issuer
 from tests.fakes.s3_server import S3TestServer, listening
 
-SIGV4 = Config(signature_version="s3v4")  # else this client presigns by version 2
+SIGV4 = Config(signature_version="s3v4")  # boto3 presigns with version 2 by default
 CREDENTIALS = ("AccessKeyId", "SecretAccessKey", "SessionToken")
 
 
@@ -57,7 +57,7 @@ def status_of(url: str) -> tuple[int, str]:
 
 
 # ---- session tokens ----------------------------------------------------------------------------------
-def test_a_session_opens_what_its_user_may_until_it_ends(world: S3TestServer, iam: Any) -> None:
+def test_session_has_user_permissions_until_key_is_deleted(world: S3TestServer, iam: Any) -> None:
     iam.create_user(UserName="ann")
     iam.attach_user_policy(UserName="ann", PolicyArn="arn:aws:iam::aws:policy/AmazonS3FullAccess")
     key = iam.create_access_key(UserName="ann")["AccessKey"]
@@ -76,7 +76,7 @@ def test_a_session_opens_what_its_user_may_until_it_ends(world: S3TestServer, ia
     assert "x-amz-security-token" in form["fields"]
     sent = httpx.post(form["url"], data=form["fields"], files={"file": b"sent"}, timeout=30)
     assert sent.status_code == 204, sent.text
-    # Each part on its own opens nothing.
+    # The key, secret and token are valid only together.
     assert code_of(world.client("s3", access_key, secret).list_buckets) == (
         "InvalidAccessKeyId",
         403,
@@ -102,7 +102,7 @@ def test_a_session_opens_what_its_user_may_until_it_ends(world: S3TestServer, ia
     assert code_of(s3.list_buckets) == ("InvalidToken", 400), "it ends with the key behind it"
 
 
-def test_a_session_ends_by_time(ahead: S3TestServer) -> None:
+def test_session_expires(ahead: S3TestServer) -> None:
     sts = ahead.client("sts")
     session = session_of(sts.get_session_token(DurationSeconds=900))
     s3 = ahead.client("s3", *session, SIGV4)
@@ -116,9 +116,9 @@ def test_a_session_ends_by_time(ahead: S3TestServer) -> None:
     assert status == 400 and "<Code>ExpiredToken</Code>" in text
 
 
-# ---- second factors ----------------------------------------------------------------------------------
-def test_a_code_opens_what_a_key_alone_does_not(ahead: S3TestServer, iam: Any) -> None:
-    """The policy of everybody's handbook: without a second factor nothing but getting one."""
+# ---- MFA ----
+def test_mfa_device_and_conditions(ahead: S3TestServer, iam: Any) -> None:
+    """Uses the common policy that denies everything except MFA setup unless MFA is present."""
     name = {"UserName": "mia"}
     iam.create_user(**name)
     iam.put_user_policy(**name, PolicyName="all", PolicyDocument=document("*"))
@@ -164,7 +164,7 @@ def test_a_code_opens_what_a_key_alone_does_not(ahead: S3TestServer, iam: Any) -
     assert code_of(sts.get_session_token, **serial) == ("ValidationError", 400)
     assert code_of(ahead.client("s3", *session_of(sts.get_session_token())).list_buckets) == refused
 
-    # A role that wants one that is not old.
+    # A role that requires recent MFA.
     young = {
         "Bool": {"aws:MultiFactorAuthPresent": "true"},
         "NumericLessThan": {"aws:MultiFactorAuthAge": "300"},
@@ -180,7 +180,7 @@ def test_a_code_opens_what_a_key_alone_does_not(ahead: S3TestServer, iam: Any) -
     assert code_of(ahead.client("sts", *session).assume_role, **asked) == refused
     sts.assume_role(**asked, **serial, TokenCode=code())
 
-    # Who has the key alone cannot try all codes: after some wrong ones even the right one has to wait.
+    # After several wrong codes, even the correct one is rejected for a while.
     ahead.iam_clock.ahead_s += 90.0
     own.resync_mfa_device(**name, **serial, **codes(5))
     ahead.iam_clock.ahead_s += 90.0
@@ -201,7 +201,7 @@ def test_a_code_opens_what_a_key_alone_does_not(ahead: S3TestServer, iam: Any) -
 
 
 # ---- accounts ---------------------------------------------------------------------------------------
-def test_accounts_share_nothing_but_what_both_sides_allow(world: S3TestServer, iam: Any) -> None:
+def test_accounts_are_isolated_unless_both_allow_access(world: S3TestServer, iam: Any) -> None:
     def account(name: str) -> tuple[str, str, str]:
         created = world.in_loop(
             world.identity.changes.create_account(name, deadline=world.clock.monotonic() + 10)
@@ -222,7 +222,7 @@ def test_accounts_share_nothing_but_what_both_sides_allow(world: S3TestServer, i
     red_s3.head_bucket(Bucket="reds", ExpectedBucketOwner=red)
     assert code_of(red_s3.head_bucket, Bucket="reds", ExpectedBucketOwner=blue)[1] == 403
 
-    # An owner changes its own key; one always stays.
+    # An account owner can rotate keys but cannot delete the last one.
     red_iam = world.client("iam", *red_key)
     assert code_of(red_iam.delete_access_key, AccessKeyId=red_key[0]) == ("DeleteConflict", 409)
     new = red_iam.create_access_key()["AccessKey"]
@@ -235,7 +235,7 @@ def test_accounts_share_nothing_but_what_both_sides_allow(world: S3TestServer, i
     assert code_of(red_iam.delete_access_key, AccessKeyId=old) == ("NoSuchEntity", 404)
     red_s3 = world.client("s3", *red_key)
 
-    # The same user name in both; each account has its own.
+    # User names are separate in each account.
     blue_iam = world.client("iam", *blue_key)
     for each in (red_iam, blue_iam):
         each.create_user(UserName="sam")
@@ -247,7 +247,7 @@ def test_accounts_share_nothing_but_what_both_sides_allow(world: S3TestServer, i
     assert sam_s3.get_object(Bucket="reds", Key="k")["Body"].read() == b"red"
     assert code_of(other_s3.get_object, Bucket="reds", Key="k") == ("AccessDenied", 403)
 
-    # The bucket opens itself for the other account; whom there, the other account says.
+    # Cross-account access needs both the bucket policy and the user's policy.
     statement = {
         "Effect": "Allow",
         "Principal": {"AWS": blue},
@@ -272,7 +272,7 @@ def test_accounts_share_nothing_but_what_both_sides_allow(world: S3TestServer, i
     blue_iam.delete_user_policy(UserName="sam", PolicyName="all")
     assert code_of(other_s3.get_object, Bucket="reds", Key="k") == ("AccessDenied", 403)
 
-    # Nobody else's identities, and nothing that concerns the cluster.
+    # An account has no access to other accounts' identities or to cluster administration.
     assert code_of(red_iam.get_user, UserName="ann") == ("NoSuchEntity", 404)
     caller = world.in_loop(
         world.identity.credential(red_key[0], deadline=world.clock.monotonic() + 10)
@@ -280,7 +280,7 @@ def test_accounts_share_nothing_but_what_both_sides_allow(world: S3TestServer, i
     assert world.identity.allows(caller, "iam:GetUser", "*", {})
     assert not world.identity.allows(caller, "admin:GetCluster", "*", {})
 
-    # A role lets the other account in.
+    # A role can trust another account.
     blue_iam.put_user_policy(UserName="sam", PolicyName="a", PolicyDocument=document("sts:*"))
     role = red_iam.create_role(RoleName="guest", AssumeRolePolicyDocument=trust({"AWS": blue}))
     red_iam.put_role_policy(RoleName="guest", PolicyName="a", PolicyDocument=document("s3:*"))
@@ -313,7 +313,7 @@ def web_role(iam: Any, issuer: Issuer) -> str:
     return str(role["Arn"])
 
 
-def test_a_web_identity_takes_on_a_role(world: S3TestServer, issuer: Issuer, web_role: str) -> None:
+def test_web_identity_assumes_role(world: S3TestServer, issuer: Issuer, web_role: str) -> None:
     sts = world.client("sts", config=Config(signature_version=UNSIGNED))
     asked = {"RoleArn": web_role, "RoleSessionName": "build"}
     given = sts.assume_role_with_web_identity(**asked, WebIdentityToken=issuer.token())
@@ -355,8 +355,8 @@ def test_a_web_identity_takes_on_a_role(world: S3TestServer, issuer: Issuer, web
         assert found == expected, (token, found)
 
 
-def test_tags_of_a_session(world: S3TestServer, iam: Any, issuer: Issuer, web_role: str) -> None:
-    """A token brings them, or who asks; the role's trust policy lets them in, and other policies ask for them."""
+def test_session_tags(world: S3TestServer, iam: Any, issuer: Issuer, web_role: str) -> None:
+    """Tags come from the token or the request. The trust policy must allow them, and other policies can test them."""
     (provider,) = iam.list_open_id_connect_providers()["OpenIDConnectProviderList"]
     issued = {"Federated": provider["Arn"]}
     role = iam.create_role(RoleName="tagged", AssumeRolePolicyDocument=trust({"AWS": ACCOUNT}))
@@ -372,7 +372,7 @@ def test_tags_of_a_session(world: S3TestServer, iam: Any, issuer: Issuer, web_ro
         iam.update_assume_role_policy(RoleName="tagged", PolicyDocument=text)
 
     def opened(on: tuple[str, ...] = (), **tags: object) -> bool | None:
-        """Whether a session with these tags opens S3; None: there is none."""
+        """Returns whether a session with these tags may use S3, or None if the session is denied."""
         named = {"principal_tags": tags, "transitive_tag_keys": on}
         claims = {"https://aws.amazon.com/tags": named}
         try:
@@ -400,7 +400,7 @@ def test_tags_of_a_session(world: S3TestServer, iam: Any, issuer: Issuer, web_ro
     trusts(issued, web, StringEquals={"sts:TransitiveTagKeys": "Team"})
     assert (opened(Team="red"), opened(("Team",), Team="red")) == (None, True)
 
-    # A user of the account gives them by itself.
+    # A user passes the tags in the request.
     iam.create_user(UserName="tagger")
     key = iam.create_access_key(UserName="tagger")["AccessKey"]
     sts = world.client("sts", key["AccessKeyId"], key["SecretAccessKey"])
@@ -417,7 +417,7 @@ def test_tags_of_a_session(world: S3TestServer, iam: Any, issuer: Issuer, web_ro
         may.append("sts:TagSession")
 
 
-def test_transitive_tags_go_on_to_the_next_role(world: S3TestServer, iam: Any) -> None:
+def test_transitive_tags_pass_to_chained_role(world: S3TestServer, iam: Any) -> None:
     may = trust({"AWS": ACCOUNT}, ["sts:AssumeRole", "sts:TagSession"])
     of_red = {"StringEquals": {"aws:PrincipalTag/Team": "red"}}
     statement = {"Effect": "Allow", "Action": ["s3:*", "sts:*"], "Resource": "*"}
@@ -446,7 +446,7 @@ def test_transitive_tags_go_on_to_the_next_role(world: S3TestServer, iam: Any) -
     assert code_of(world.client("sts").assume_role, **missing)[0] == "ValidationError"
 
 
-def test_new_keys_of_an_issuer_are_noticed_and_its_silence_costs_nothing(
+def test_issuer_key_rotation_and_outage(
     world: S3TestServer, issuer: Issuer, web_role: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sts = world.client("sts")

@@ -1,4 +1,4 @@
-"""What a client of a versioned bucket relies on; told to the store in memory and to a running cluster alike."""
+"""A versioning scenario that runs against both the test server and a real cluster."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from botocore.exceptions import ClientError
 
 
 def refused(call: Any, **arguments: Any) -> tuple[str, int, dict[str, str]]:
-    """(code, status, headers) of a request that must fail."""
+    """Returns the error code, status and headers of a call that must fail."""
     with pytest.raises(ClientError) as error:
         call(**arguments)
     answer: Any = error.value.response
@@ -18,7 +18,7 @@ def refused(call: Any, **arguments: Any) -> tuple[str, int, dict[str, str]]:
 
 
 def tell(s3: Any, other: Any, bucket: str) -> None:
-    """`other`: a client of the same store, at another node where there is one."""
+    """Runs the scenario. `other` is a second client, preferably of another node."""
     at = {"Bucket": bucket, "Key": "a/ö +.txt"}
     s3.put_object(**at, Body=b"before")
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})

@@ -1,8 +1,7 @@
-"""Every S3 operation, asked wrongly in every way there is: generated from the operation table and botocore's model.
+"""Generates invalid requests for every S3 operation, from the operation table and botocore's model.
 
-A case is one request, signed like a good one. Each parameter of an operation (query, header, element of its
-document) is left out, emptied, too long and of a wrong type, one at a time; the framing, the signature and
-the document are broken as well. A new row of the table brings its cases with it.
+Each query parameter, header and body element in turn is omitted, empty, too long and of the wrong type. Other cases
+break the framing, the signature or the whole body. A new operation is covered automatically.
 """
 
 from __future__ import annotations
@@ -27,14 +26,14 @@ from node.s3.operations.table import OPERATIONS
 from node.s3.types import BodyKind, Level, Operation
 
 BUCKET, EMPTY_BUCKET, KEY = "abused-bucket", "empty-bucket", "abused-key"
-RESPONSE_TIMEOUT_S = 60.0  # a bound against hanging
+RESPONSE_TIMEOUT_S = 60.0
 
 Pairs = tuple[tuple[str, str], ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Case:
-    """`path` as it is sent; `query` and `headers` in the clear. `raw`: further header lines, not signed."""
+    """One request. `path` is URL-encoded, `query` and `headers` are not, and `raw` has extra unsigned header lines."""
 
     label: str
     method: str
@@ -43,8 +42,8 @@ class Case:
     headers: Pairs = ()
     body: bytes = b""
     raw: tuple[bytes, ...] = ()
-    announce: bool = True  # Content-Length of the body
-    secret: str | None = None  # another one than the right one
+    announce: bool = True  # send Content-Length
+    secret: str | None = None  # overrides the client's secret; "" means unsigned
     payload: str = "UNSIGNED-PAYLOAD"
 
 
@@ -53,7 +52,7 @@ WRONG_VALUES = (
     "../../etc/passwd", "'\"<&>;", "a\tb", "=", "*", "1e9", "Mon, 99 Foo 2024 25:61:61 GMT", "bytes=9-1",
     "bytes=-0,5-", "AAAA====", "{\"a\":[", "arn:aws:s3:::x",
 )  # fmt: skip
-# Only a query can carry these; a header line would end.
+# Only a query can carry these values.
 WRONG_QUERY_VALUES = ("\0", "a\nb\rc", "\x7f\x1b[2J", "\ufffe", "a" * 20_000)
 WRONG_DOCUMENTS = (
     b"", b" ", b"<", b"<a", b"<a/>", b"</a>", b"\0\0\0", b"\xff\xfe<\0a\0/\0>\0", b"{}", b"<a>" * 2000,
@@ -79,7 +78,7 @@ WRONG_FRAMING: tuple[tuple[bytes, ...], ...] = (
     (b"Content-Length: 5", b"Host: another"), (b"X-Big: " + b"x" * 40_000,), (b"X-Null: a\0b",), (b"no colon",),
     (b": no name",), (b"Content-Length: 500",), (b"Content-Length: 2",), (b"Content-Length: 6000000000000",),
 )  # fmt: skip
-# Values that make the untouched request of an operation a good one, where the name alone does not.
+# Values that some operations need for a valid request.
 _GOOD_QUERY = {"partNumber": "1", "uploadId": "{upload}"}
 _GOOD_HEADERS = {"x-amz-copy-source": f"/{BUCKET}/another-key"}
 _NEEDED_QUERY = dict.fromkeys(
@@ -170,7 +169,7 @@ GOOD_DOCUMENTS["PostObject"] = (
     b'--b\r\nContent-Disposition: form-data; name="key"\r\n\r\nform-key\r\n'
     b'--b\r\nContent-Disposition: form-data; name="file"; filename="f"\r\n\r\ncontent\r\n--b--\r\n'
 )
-# Whoever sends that form has no policy of its own.
+# The form above is anonymous, so a bucket policy must allow it.
 _FORMS_ALLOWED = {
     "Effect": "Allow",
     "Principal": "*",
@@ -186,7 +185,7 @@ _MORE_HEADERS = (
 
 
 def good(row: Operation, upload: str) -> Case:
-    """A request that routes to the row and is well-formed."""
+    """Returns a valid request for the operation."""
     path = {Level.SERVICE: "/", Level.BUCKET: f"/{BUCKET}", Level.OBJECT: f"/{BUCKET}/{KEY}"}
     needed = dict(_NEEDED_QUERY.get(row.name, ()))
     query = [pair for pair in needed.items() if pair[0] not in row.query]
@@ -214,7 +213,7 @@ def good(row: Operation, upload: str) -> Case:
 
 
 def _document_of(name: str) -> bytes:
-    """A document of the operation with everything that the client's model has for it."""
+    """Returns a request body with every element in botocore's model of the operation."""
     model = botocore.session.get_session().get_service_model("s3")
     operation = model.operation_model(name)
     shape = operation.input_shape
@@ -230,7 +229,7 @@ def _document_of(name: str) -> bytes:
 
 
 def sample(shape: Any) -> Any:
-    """A value of a shape, as deep as it goes."""
+    """Returns a value of the shape with all nested members."""
     match shape.type_name:
         case "structure":
             return {name: sample(member) for name, member in shape.members.items()}
@@ -247,7 +246,7 @@ def sample(shape: Any) -> Any:
 
 
 def cases(row: Operation, upload: str) -> Iterator[Case]:
-    """Every way to ask for this row wrongly; the first is the right one."""
+    """Yields a valid request, followed by all invalid ones."""
     base = good(row, upload)
     yield base
     yield from _signatures(base)
@@ -290,7 +289,7 @@ def _parameters(row: Operation, base: Case) -> Iterator[Case]:
 
 
 def _few_parameters(row: Operation, base: Case) -> Iterator[Case]:
-    """Of an operation that is refused by name: its query alone decides."""
+    """Varies only the query, which is all that an unimplemented operation reads."""
     for name in dict(base.query):
         for value in (*WRONG_VALUES[:8], *WRONG_QUERY_VALUES):
             query = (*(pair for pair in base.query if pair[0] != name), (name, value))
@@ -299,7 +298,7 @@ def _few_parameters(row: Operation, base: Case) -> Iterator[Case]:
 
 
 def _known_parameters(row: Operation) -> tuple[set[str], set[str]]:
-    """(query, header) names that the client's model has for the operation."""
+    """Returns the operation's query and header names in botocore's model."""
     model = botocore.session.get_session().get_service_model("s3")
     query: set[str] = set()
     headers: set[str] = set()
@@ -335,7 +334,7 @@ def _documents(row: Operation, base: Case) -> Iterator[Case]:
 
 
 def _json_documents(row: Operation, base: Case) -> Iterator[Case]:
-    """Each value of a JSON document replaced by one of another type, and by each wrong text."""
+    """Replaces each JSON value with values of other types and with each invalid string."""
     values = [value for value in re.findall(rb': ("[^"]*"|\{[^{}]*\})', base.body) if value]
     for value in values:
         for other in (
@@ -357,7 +356,7 @@ def _json(value: Any) -> bytes:
 
 
 def _elements(document: bytes) -> list[str]:
-    """Tags of the document below its root."""
+    """Returns the tags of all elements below the root."""
     return [element.tag for element in ET.fromstring(document).iter()][1:]
 
 
@@ -416,14 +415,14 @@ def odd_paths() -> Iterator[Case]:
 
 
 def destroys(row: Operation) -> bool:
-    """Whether the bucket, the object or the upload is gone after it: what `RawClient.prepare` makes."""
+    """Returns whether the operation deletes something that `RawClient.prepare` created."""
     if row.method == "POST":
         return "uploadId" in row.required_keys
     return row.method == "DELETE" and row.required_keys <= {"uploadId"}
 
 
 def query_cases(row: Operation, upload: str) -> Iterator[Case]:
-    """Of `cases` those that get as far as the store: a good signature, and another query or document."""
+    """Yields the cases that vary only the query or body, and so can reach the store."""
     base = good(row, upload)
     for case in (*_parameters(row, base), *_documents(row, base)):
         if (case.query, case.body) != (base.query, base.body) and case.headers == base.headers:
@@ -431,7 +430,7 @@ def query_cases(row: Operation, upload: str) -> Iterator[Case]:
 
 
 def checksum_cases(algorithm: str, right: str, path: str) -> Iterator[tuple[Case, bool]]:
-    """(an upload of b"content" with a checksum of this kind, whether it is a good one)."""
+    """Yields uploads of b"content" with a checksum, and whether each is valid."""
     data = b"content"
     header = f"x-amz-checksum-{algorithm.lower()}"
     wrong = ("B" if right[0] == "A" else "A") + right[1:]
@@ -497,7 +496,7 @@ class Answer:
 
 @dataclass(slots=True)
 class RawClient:
-    """Sends cases to an S3 port and judges the answers."""
+    """Sends cases to an S3 port and validates the responses."""
 
     host: str
     port: int
@@ -507,7 +506,7 @@ class RawClient:
     asked: int = 0
 
     def ask(self, case: Case) -> Answer | None:
-        """None when the server closed the connection without an answer."""
+        """Returns the response, or None if the server closed the connection without one."""
         self.asked += 1
         with socket.create_connection(
             (self.host, self.port), timeout=RESPONSE_TIMEOUT_S
@@ -516,14 +515,14 @@ class RawClient:
                 connection.sendall(self._wire(case))
                 connection.shutdown(socket.SHUT_WR)
             except OSError:
-                pass  # refused before all of it was taken: the answer tells
+                pass  # the server may reject a request before reading all of it
             try:
                 return _answer(connection, case.method)
             except (ConnectionError, ValueError):
                 return None
 
     def judge(self, case: Case) -> Answer | None:
-        """Asks, and notes what a client must never see."""
+        """Sends the case and records any unacceptable response in `problems`."""
         try:
             answer = self.ask(case)
         except TimeoutError:
@@ -539,7 +538,7 @@ class RawClient:
         return answer
 
     def prepare(self) -> str:
-        """Bucket and object are there, and an upload; -> its id."""
+        """Creates the buckets, objects and a multipart upload. Returns the upload ID."""
         locked = (("x-amz-bucket-object-lock-enabled", "true"),)
         self.ask(Case(label="bucket", method="PUT", path=f"/{BUCKET}", headers=locked))
         self.ask(Case(label="empty bucket", method="PUT", path=f"/{EMPTY_BUCKET}"))
@@ -589,7 +588,7 @@ class RawClient:
 
     def _judge_good(self, row: Operation, answer: Answer | None) -> None:
         status = answer.status if answer is not None else 0
-        # What nobody has written yet of a bucket's configuration, or of an object's protection, is not there.
+        # A 404 is correct for a configuration, retention or legal hold that was never set.
         absent = (
             status == 404
             and row.method == "GET"
@@ -628,12 +627,12 @@ class RawClient:
 
 
 def _folded(value: str) -> str:
-    """A header's value as SigV4 counts it."""
+    """Normalizes spaces in a header value as SigV4 does."""
     return " ".join(value.split(" ")) if "  " not in value else " ".join(value.split())
 
 
 def _with_upload(case: Case, upload: str) -> Case:
-    """The upload may have been ended by a case before; this one gets the one that is there now."""
+    """Substitutes the current upload ID, because an earlier case may have ended the upload."""
     query = tuple(
         (n, upload if n == "uploadId" and len(v) > 20 and v.isascii() and "x" * 20 not in v and "a" * 20 not in v
          and "9" * 20 not in v else v)

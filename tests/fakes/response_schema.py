@@ -1,4 +1,4 @@
-"""Answers of S3 held against botocore's model, which itself passes over what it does not know."""
+"""Checks S3 responses against botocore's model, because botocore itself ignores unknown headers and elements."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from xml.etree import ElementTree as ET
 from node.s3.messages.documents import local
 
 _COMMON_HEADERS = {"x-amz-request-id", "x-amz-id-2"}
-# That a client's own key is in use is said here as well, as by other servers.
+# Like other servers, Holdfast also reports SSE-C on completion.
 _MORE_HEADERS = {
     "CompleteMultipartUpload": {
         "x-amz-server-side-encryption-customer-algorithm",
@@ -18,7 +18,7 @@ _MORE_HEADERS = {
 
 
 def check_response(operation_model: Any, response_dict: dict[str, Any], **_: object) -> None:
-    """An event handler for `before-parse`: each header and element is one that the operation has, in its place."""
+    """Handles botocore's `before-parse` event: asserts that the model has each header and element."""
     shape = operation_model.output_shape
     if response_dict["status_code"] >= 300:
         return
