@@ -10,7 +10,7 @@ import pytest
 
 from node.protocol.record import Record
 from node.s3.authorization.replication_role import ReplicationRole
-from tests.contract.test_iam_audit import Person
+from tests.contract.test_combined_permissions import Person
 from tests.contract.test_iam_botocore import code_of
 from tests.fakes.s3_server import FakeSettings, S3TestServer, listening
 
