@@ -49,7 +49,9 @@ T = TypeVar("T")
 HOP_S = 0.001
 HEARTBEAT_S = 0.5
 REQUEST_TIMEOUT_S = 60.0  # in virtual time
-_life: contextvars.ContextVar[NodeProcess | None] = contextvars.ContextVar("life", default=None)
+_process: contextvars.ContextVar[NodeProcess | None] = contextvars.ContextVar(
+    "process", default=None
+)
 
 
 def content(size: int, seed: int = 0) -> bytes:
@@ -488,7 +490,7 @@ class InProcessCluster:
         """Starts all nodes without waiting for their lock servers."""
         asyncio.get_running_loop().set_task_factory(_task_factory)
         for name in self.names:
-            self.nodes[name] = self._new_life(name)
+            self.nodes[name] = self._new_node(name)
         for name in self.names:
             self.run_in(self.nodes[name].process, self.nodes[name].start)
 
@@ -506,7 +508,7 @@ class InProcessCluster:
         for node in self.nodes.values():
             node.arena.close()
 
-    def _new_life(self, name: str) -> FakeNode:
+    def _new_node(self, name: str) -> FakeNode:
         self.incarnations += 1
         return self.node_type(self, name, self.incarnations)
 
@@ -590,12 +592,12 @@ class InProcessCluster:
     # ---- running code on a node ----
     def spawn(self, process: NodeProcess, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         context = contextvars.copy_context()
-        context.run(_life.set, process)
+        context.run(_process.set, process)
         return asyncio.get_running_loop().create_task(work, context=context)
 
     def run_in(self, process: NodeProcess, work: Callable[[], None]) -> None:
         context = contextvars.copy_context()
-        context.run(_life.set, process)
+        context.run(_process.set, process)
         context.run(work)
 
     async def on(self, number: int, work: Callable[[ObjectStore, float], Awaitable[T]]) -> T:
@@ -706,7 +708,7 @@ class InProcessCluster:
         name = self.names[number - 1]
         old = self.nodes[name]
         old.arena.close()
-        node = self.nodes[name] = self._new_life(name)
+        node = self.nodes[name] = self._new_node(name)
         for other in self.nodes.values():
             if not other.process.alive:
                 node.membership.set_status(other.name, Status.DEAD)
@@ -832,7 +834,7 @@ def _end(process: NodeProcess) -> None:
 
 def _task_factory(loop: asyncio.AbstractEventLoop, work: Any, **options: Any) -> asyncio.Task[Any]:
     context = options.get("context")
-    process = _life.get() if context is None else context.get(_life)
+    process = _process.get() if context is None else context.get(_process)
     task: asyncio.Task[Any] = asyncio.Task(work, loop=loop, **options)
     if process is not None:
         process.tasks.add(task)

@@ -47,7 +47,7 @@ class Receiver:
 def test_lines_are_batched_by_age_and_size() -> None:
     async def scenario() -> None:
         there = Receiver()
-        there.note("nobody asked", on=False)
+        there.note("logging is off", on=False)
         there.note("one")
         there.note("two")
         await there.log.deliver()
@@ -133,7 +133,7 @@ def test_node_delivers_lines_to_target_bucket() -> None:
         assert await world.get(key, at=3, bucket="logs") == b"photos was asked\n"
         await world.delete(key, bucket="logs")
         await world.on(1, lambda o, d: o.delete_bucket("logs", deadline=d))
-        await world.on(1, lambda o, d: o.create_bucket("logs", "somebody else", deadline=d))
+        await world.on(1, lambda o, d: o.create_bucket("logs", "other owner", deadline=d))
         objects.log_access("photos", lambda info: f"{info.name} was asked")
         await world.spawn(world.node(1).process, objects.cases.access_log.deliver(everything=True))
         assert await world.keys(bucket="logs") == []

@@ -36,7 +36,7 @@ class Counts:
         self.ages.append(oldest_s)
 
 
-async def rounds(world: InProcessCluster) -> None:
+async def run_resolver(world: InProcessCluster) -> None:
     """Runs only the resolver, on every node."""
     for node in world.up():
         await world.spawn(node.process, node.engine.resolver.round())
@@ -66,12 +66,12 @@ def test_old_in_doubt_write_is_resolved_and_counted(reached: int) -> None:
         for node in world.up():
             node.engine.pause.set_paused(True)  # a pause must not stop the resolver
         await asyncio.sleep(RESOLVE_AFTER_S + 60)
-        await rounds(world)
+        await run_resolver(world)
         assert counts.ages[0] >= RESOLVE_AFTER_S
         assert counts.depths[0] == 1
         await asyncio.sleep(2)
-        await rounds(world)
-        await rounds(world)
+        await run_resolver(world)
+        await run_resolver(world)
         assert undecided(world) == 0
         assert counts.depths[-4:] == [0] * 4
         assert counts.ages[-4:] == [0.0] * 4
@@ -89,7 +89,7 @@ def test_recent_write_is_left_to_its_coordinator() -> None:
         world.lose = lambda sender, target, what: what in ("COMMIT answer", "FINISH")
         task = asyncio.ensure_future(world.put("k", b"1"))
         await asyncio.sleep(1)
-        await rounds(world)
+        await run_resolver(world)
         assert not counts.settled
         world.lose = lambda sender, target, what: False
         await task  # the coordinator retries the lost responses
@@ -126,7 +126,7 @@ def test_restarted_coordinator_resolves_its_writes(step: int) -> None:
         await asyncio.sleep(2)
         # Writes that are in doubt only on other nodes are left to those nodes.
         assert not any(drive.catalog.in_doubt for drive in node.drives)
-        await rounds(world)
+        await run_resolver(world)
         await asyncio.sleep(2)
         assert undecided(world) == 0
         assert len({await world.get("k", at=number) for number in (1, 2, 3, 4)}) == 1
@@ -152,7 +152,7 @@ def test_unresolvable_write_stays_counted_and_ages() -> None:
         counts = Counts(world)
         for _ in range(3):
             await asyncio.sleep(60)
-            await rounds(world)
+            await run_resolver(world)
         assert not counts.settled and max(counts.depths) == 1
         assert max(counts.ages) > 180
         assert any(node.engine.resolver.status.failed for node in world.up())
@@ -178,7 +178,7 @@ def test_future_dated_write_is_resolved_immediately() -> None:
         world.lose = lambda sender, target, what: False
         now = world.clock.now
         world.clock.now = lambda: now() - 86_400  # type: ignore[method-assign]
-        await rounds(world)
+        await run_resolver(world)
         await asyncio.sleep(2)
         world.clock.now = now  # type: ignore[method-assign]
         assert undecided(world) == 0

@@ -23,33 +23,33 @@ class Clock(SystemClock):
 
 
 async def test_job_runs_only_when_due_and_survives_failing_due_check() -> None:
-    scenario: list[str] = []
+    events: list[str] = []
     answers = [False, ValueError("asked too early"), True, False, True]
-    told = asyncio.Event()
+    finished = asyncio.Event()
 
     def is_due() -> bool:
         if not answers:
-            told.set()
+            finished.set()
             return False
         answer = answers.pop(0)
-        scenario.append(str(answer))
+        events.append(str(answer))
         if isinstance(answer, Exception):
             raise answer
         return bool(answer)
 
     async def work(_deadline: float) -> None:
-        scenario.append("run")
+        events.append("run")
 
     def note(event: str, **_: Any) -> None:
-        scenario.append(event)
+        events.append(event)
 
     clock, rng = Clock(), SystemRng()
     runner = Runner(Guard(clock, rng), clock, rng, SimpleNamespace(warning=note, exception=note))
     runner.start(Job(name="events", interval_s=1.0, work=work, is_due=is_due))
-    await told.wait()
+    await finished.wait()
     await runner.stop()
-    failed = "a job failed unexpectedly"
-    assert scenario == ["False", "asked too early", failed, "True", "run", "False", "True", "run"]
+    failed = "job failed unexpectedly"
+    assert events == ["False", "asked too early", failed, "True", "run", "False", "True", "run"]
 
 
 @pytest.mark.parametrize("now", [0.0, 12.34, 99.999, 1e6 + 0.05])

@@ -14,13 +14,13 @@ from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 from tests.unit.test_objects_faults import corrupt_file, corrupt_inline
 
 
-async def taken_in(world: InProcessCluster) -> None:
+async def register_drives(world: InProcessCluster) -> None:
     """Lets the scrubber register every drive. The first pass is due SCRUB_EVERY_S later."""
     await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
     await scrub(world)
 
 
-async def due(world: InProcessCluster) -> None:
+async def make_due(world: InProcessCluster) -> None:
     """Backdates the last pass so that the next is due."""
     for node in world.up():
         for drive in node.drives:
@@ -37,7 +37,7 @@ async def scrub(world: InProcessCluster, *numbers: int) -> None:
         await world.spawn(node.process, node.engine.scrubber.run_once())
 
 
-def finds(world: InProcessCluster) -> Counter[str]:
+def record_faults(world: InProcessCluster) -> Counter[str]:
     found: Counter[str] = Counter()
     for node in world.up():
         node.metrics.scrub_fault = lambda reason: found.update([reason])
@@ -52,7 +52,7 @@ def test_nothing_is_read_before_a_pass_is_due() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(2 * MIB))
-        await taken_in(world)
+        await register_drives(world)
         assert all(state.finished_s > 0 and not state.started_s for state in states(world))
         sent: list[str] = []
         world.on_send = lambda sender, target, what: sent.append(what)
@@ -72,8 +72,8 @@ def test_unread_corruption_is_found_counted_and_repaired() -> None:
         for number in range(8):
             await world.put(f"small{number}", content(4_000, number))
         await world.repair()
-        await taken_in(world)
-        found = finds(world)
+        await register_drives(world)
+        found = record_faults(world)
         corrupt_file(world.disk(3))
         corrupt_inline(world, world.disk(9), "small1")
         disk = world.disk(14)
@@ -82,16 +82,16 @@ def test_unread_corruption_is_found_counted_and_repaired() -> None:
         value = world.disk(6).engine.get(row)
         assert value is not None
         world.disk(6).engine.write({row: value[:-1] + bytes((value[-1] ^ 1,))}, {})
-        assert not any(world.pending()), "nobody has seen it"
-        await due(world)
+        assert not any(world.pending()), "not detected yet"
+        await make_due(world)
         await scrub(world)
         assert set(found) == {"rotten", "inline", "missing", "row"}, found
         assert found["missing"] == found["inline"] == found["row"] == 1
-        assert all(world.pending()), "every drive of the set knows of it"
+        assert all(world.pending()), "queued on every drive"
         await world.repair()
         assert not (await world.census()).short
         before = sum(found.values())
-        await due(world)
+        await make_due(world)
         await scrub(world)
         assert sum(found.values()) == before, "a second pass finds nothing"
         assert all(state.finished_s > 0 and not state.started_s for state in states(world))
@@ -109,8 +109,8 @@ def test_pass_resumes_after_power_off() -> None:
         for number in range(30):
             await world.put(f"k{number:02}", content(3 * MIB, number))
         await world.repair()
-        await taken_in(world)
-        await due(world)
+        await register_drives(world)
+        await make_due(world)
         node = world.node(2)
         seen: list[bytes] = []
 
@@ -140,7 +140,7 @@ def test_pass_resumes_after_power_off() -> None:
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
         world.disk(4).delay_s = 0.0005
         drive = next(d for d in world.node(2).drives if d.disk is world.disk(4))
-        assert drive.catalog.scrub.started_s == before.started_s, "the pass is known still"
+        assert drive.catalog.scrub.started_s == before.started_s, "the pass is persistent"
         for _ in range(3):
             await scrub(world, 2)
         assert not drive.catalog.scrub.started_s
@@ -154,8 +154,8 @@ def test_failing_drive_does_not_block_the_others() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("k", content(2 * MIB))
-        await taken_in(world)
-        await due(world)
+        await register_drives(world)
+        await make_due(world)
         world.disk(1).refuse = lambda op: (
             drive_ops.DriveFault.BAD_REQUEST if isinstance(op, drive_ops.Scrub) else None
         )
@@ -179,8 +179,8 @@ def test_scrub_is_throttled_under_client_load(busy: bool) -> None:
         await world.bucket()
         for number in range(4):
             await world.put(f"k{number}", content(2 * MIB))
-        await taken_in(world)
-        await due(world)
+        await register_drives(world)
+        await make_due(world)
         for disk in world.disks[world.names[0]]:
             disk.delay_s = 0.2
         node = world.node(1)
@@ -199,9 +199,9 @@ def test_file_of_overwritten_version_is_no_fault() -> None:
         await world.bucket()
         await world.put("k", content(2 * MIB))
         await world.repair()
-        await taken_in(world)
-        await due(world)
-        found = finds(world)
+        await register_drives(world)
+        await make_due(world)
+        found = record_faults(world)
         disk = world.disk(2)
 
         def overwrite(op: drive_ops.DriveOp) -> None:

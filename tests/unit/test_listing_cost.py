@@ -30,8 +30,8 @@ class Cost:
             self.rows += 1
             return item(cursor)
 
-        def seen(verb: drive_ops.DriveOp) -> None:
-            self.scans += isinstance(verb, drive_ops.Scan)
+        def seen(op: drive_ops.DriveOp) -> None:
+            self.scans += isinstance(op, drive_ops.Scan)
 
         monkeypatch.setattr(MemoryCursor, "item", looked_at)
         for disk in disks(world):
@@ -48,7 +48,7 @@ def fill(
     keys: Iterable[str],
     *,
     metadata: str = "",
-    undecided_at: Iterable[Disk] = (),
+    in_doubt_on: Iterable[Disk] = (),
 ) -> None:
     """Writes committed objects directly into every drive's catalog."""
     found = {}
@@ -62,7 +62,7 @@ def fill(
         found[row] = rows.encode(row, rows.RegisterRow(epoch, (entry,)))
     for disk in disks(world):
         disk.engine.write(found, {})
-    for disk in undecided_at:
+    for disk in in_doubt_on:
         open_writes = (
             rows.in_doubt_row(row[1:], ep.make(n, bytes(ep.ATTEMPT_BYTES)))
             for n, row in enumerate(found, 1)
@@ -118,13 +118,13 @@ def test_keys_in_doubt_on_one_node_need_no_lookup() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         keys = [f"{n:03}" for n in range(200)]
-        fill(world, "bucket", keys, undecided_at=world.disks[world.names[0]])
+        fill(world, "bucket", keys, in_doubt_on=world.disks[world.names[0]])
         world.power_off(1)
         await world.power_on(1)
         await world.on(1, lambda o, d: o.head_bucket("bucket", deadline=d))
         seen: Counter[type] = Counter()
         for disk in disks(world):
-            disk.seen = lambda verb: seen.update([type(verb)])
+            disk.seen = lambda op: seen.update([type(op)])
         assert [one.key for one in (await page(world)).objects] == keys
         assert seen[drive_ops.Read] == 0 and seen[drive_ops.Scan] >= READ_QUORUM
 

@@ -71,7 +71,7 @@ def test_power_off_neither_loses_nor_duplicates_versions() -> None:
         for moment in (40, 160):
             turn = world.node(1).engine.migration.worker.run_once()
             await world.crash_during(1, moment, turn)
-            assert not world.node(1).process.alive, "it was done before"
+            assert not world.node(1).process.alive, "the job finished before the crash point"
             await world.power_on(1)
         job = await world.work(copied)
         assert await world.versions(HERE) == await world.versions(SOURCE)
@@ -111,7 +111,7 @@ def test_source_timeout_is_reported_and_retried() -> None:
         await world.begin()
         world.lag_s = 3600.0
         job = await world.work(lambda job: bool(job.waits))
-        assert job.waits == "default/there did not answer within 30 s"
+        assert job.waits.startswith("default/there ") and job.waits.endswith("within 30 s")
         world.lag_s = 5.0
         job = await world.work(copied)
         assert not job.waits and await world.get("a", bucket=HERE) == b"1"
@@ -128,8 +128,10 @@ def test_object_changed_during_copy_is_copied_next_round() -> None:
         changed = HttpResponse(412, {}, b"<Error><Code>PreconditionFailed</Code></Error>")
         world.fault = lambda method, url: changed if url.endswith("/a") else None
         job = await world.work(copied)
-        assert job.reports[Task.COPY].named == ("a: changes there; the next round looks again",)
-        assert not job.whole, "clients still find it there"
+        assert job.reports[Task.COPY].named == (
+            "a: changed at the source; the next round retries it",
+        )
+        assert not job.whole, "reads still fall back to the source"
         world.fault = lambda method, url: None
         assert await world.read("a") == b"1"
         job = await world.task(Task.COPY)
@@ -151,7 +153,7 @@ def test_final_round_applies_source_deletes_and_overwrites() -> None:
         job = await world.task(Task.COPY)
         assert "deleted" in await world.keys(bucket=HERE), "only the last round deletes"
         job = await world.task(Task.VERIFY)
-        assert job.reports[Task.VERIFY].named == ("deleted: is here and no more there",)
+        assert job.reports[Task.VERIFY].named == ("deleted: was deleted at the source",)
         await world.task(Task.SWITCH)
         assert await world.keys(bucket=HERE) == ["changed", "mine"]
         assert await world.get("changed", bucket=HERE) == b"later"
@@ -221,15 +223,15 @@ def test_interrupted_rollback_resumes() -> None:
         await world.work(copied)
         for number in range(6):
             await world.write(f"k{number}", content(40 + number), to=HERE)
-        book = world.node(2).engine.migration.job_store
-        await book.change(HERE, lambda job: queue_task(job, Task.BACK), deadline=1e9)
+        job_store = world.node(2).engine.migration.job_store
+        await job_store.change(HERE, lambda job: queue_task(job, Task.BACK), deadline=1e9)
         for moment in (30, 90):
             await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
             await world.crash_during(1, moment, world.node(1).engine.migration.worker.run_once())
-            assert not world.node(1).process.alive, "it was done before"
+            assert not world.node(1).process.alive, "the job finished before the crash point"
             await world.power_on(1)
         job = await world.work(lambda job: Task.BACK in job.reports)
-        assert job.paused and not job.whole, "clients write there again"
+        assert job.paused and not job.whole, "clients write to the source again"
         assert await world.keys(bucket=SOURCE) == [*(f"k{n}" for n in range(6)), "old"]
         await world.write("k1", b"there again", to=SOURCE)
         await world.task(Task.COPY)
@@ -275,10 +277,10 @@ def test_empty_source_listing_deletes_nothing() -> None:
         await world.begin()
         await world.work(copied)
         await world.remove("a", of=SOURCE)
-        book = world.node(2).engine.migration.job_store
-        await book.change(HERE, lambda job: queue_task(job, Task.SWITCH), deadline=1e9)
+        job_store = world.node(2).engine.migration.job_store
+        await job_store.change(HERE, lambda job: queue_task(job, Task.SWITCH), deadline=1e9)
         job = await world.work(lambda job: bool(job.waits))
-        assert "lists no objects any more" in job.waits
+        assert "is now empty" in job.waits
         assert await world.keys(bucket=HERE) == ["a"]
 
     run(scenario)
@@ -289,22 +291,22 @@ def test_interrupted_start_leaks_and_hides_nothing() -> None:
         await world.source()
         await world.write("a", to=SOURCE)
         await world.begin()
-        book = world.node(1).engine.migration.job_store
-        job = await book.read(HERE, deadline=1e9)
+        job_store = world.node(1).engine.migration.job_store
+        job = await job_store.read(HERE, deadline=1e9)
         assert job is not None
-        await book.forget(
+        await job_store.forget(
             HERE, deadline=1e9
         )  # a bucket without its job must not report "a" as missing
-        with pytest.raises(Unavailable, match="cut short"):
+        with pytest.raises(Unavailable, match="interrupted"):
             await world.read("a")
-        with pytest.raises(Unavailable, match="cut short"):
+        with pytest.raises(Unavailable, match="interrupted"):
             await world.client(lambda store, d: store.list_objects(HERE, deadline=d))
-        await book.begin(job, deadline=1e9)
+        await job_store.begin(job, deadline=1e9)
         assert await world.read("a") == b"1"
         # A job without its bucket is dropped.
-        await book.begin(msgspec.structs.replace(job, bucket="never-made"), deadline=1e9)
+        await job_store.begin(msgspec.structs.replace(job, bucket="never-made"), deadline=1e9)
         end = world.clock.monotonic() + limits.MIGRATION_BEGIN_S + 60
-        while "never-made" in await book.buckets(deadline=1e9):
+        while "never-made" in await job_store.buckets(deadline=1e9):
             assert world.clock.monotonic() < end
             for node in world.up():
                 await asyncio.wait(

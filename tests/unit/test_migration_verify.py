@@ -52,7 +52,9 @@ def test_a_version_that_failed_once_is_copied_before_it_is_compared():
         gone = HttpResponse(404, {}, b"<Error><Code>NoSuchKey</Code></Error>")
         world.fault = lambda method, url: gone if url.endswith("/a") else None
         assert (await world.work(copied)).reports[Task.COPY].tally.failed == 1
-        assert (await world.task(Task.VERIFY)).reports[Task.VERIFY].named == ("a: is not here",)
+        assert (await world.task(Task.VERIFY)).reports[Task.VERIFY].named == (
+            "a: is missing in this cluster",
+        )
         await world.task(Task.COPY)
         world.fault = lambda method, url: None
         assert unverified_reason(await world.task(Task.VERIFY)) == ""
@@ -103,13 +105,22 @@ def test_comparison_without_cross_check_counts_only_with_older_nodes():
 
 
 def test_report_counts_unlisted_differences():
-    named = [f"k{number}: is not here" for number in range(MAX_MIGRATION_REPORT_LINES + 7)]
+    named = [
+        f"k{number}: is missing in this cluster" for number in range(MAX_MIGRATION_REPORT_LINES + 7)
+    ]
     report = after((Task.VERIFY, Counters(different=len(named))), named=named).reports[Task.VERIFY]
     assert (len(report.named), report.unnamed) == (MAX_MIGRATION_REPORT_LINES, 7)
 
 
 def test_key_found_by_both_checks_is_reported_once():
     checked = CrossCheckResult(Totals(), {"a": "unseen", "b": "unseen"})
-    job = after((Task.VERIFY, Counters(different=1)), named=["a: is not here"], checked=checked)
+    job = after(
+        (Task.VERIFY, Counters(different=1)),
+        named=["a: is missing in this cluster"],
+        checked=checked,
+    )
     report = job.reports[Task.VERIFY]
-    assert (report.named, report.tally.different) == (("b: unseen", "a: is not here"), 2)
+    assert (report.named, report.tally.different) == (
+        ("b: unseen", "a: is missing in this cluster"),
+        2,
+    )

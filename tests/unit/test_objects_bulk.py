@@ -48,23 +48,23 @@ def kinds(outcomes: Sequence[DeleteResult]) -> Counter[object]:
     return Counter(o.kind if isinstance(o, Record) else o and type(o) for o in outcomes)
 
 
-async def everywhere_gone(world: InProcessCluster) -> None:
+async def assert_listings_empty(world: InProcessCluster) -> None:
     for node in world.up():
         assert await world.keys(at=world.names.index(node.name) + 1) == []
 
 
-def verbs_heard(world: InProcessCluster) -> set[str | None]:
+def record_ops(world: InProcessCluster) -> set[str | None]:
     """Returns a set that collects the names of the drive operations that nodes receive from now on."""
-    said: set[str | None] = set()
+    ops: set[str | None] = set()
     for node in world.up():
         member = node.engine.cluster.member
 
-        def verbs(items, made, *, deadline, heard=member.run_ops):
-            said.update(operation_of(op) for _, op in items)
-            return heard(items, made, deadline=deadline)
+        def recording(items, made, *, deadline, run_ops=member.run_ops):
+            ops.update(operation_of(op) for _, op in items)
+            return run_ops(items, made, deadline=deadline)
 
-        member.run_ops = verbs
-    return said
+        member.run_ops = recording
+    return ops
 
 
 def test_batch_uses_few_messages_that_every_release_supports() -> None:
@@ -73,14 +73,14 @@ def test_batch_uses_few_messages_that_every_release_supports() -> None:
         keys = names(GROUP_DELETE_KEYS + 50)
         await fill(world, keys)
         sent = calls(world)
-        said = verbs_heard(world)
+        ops = record_ops(world)
         outcomes = await delete_all(world, by_name([*reversed(keys), "absent"]))
         assert kinds(outcomes) == {Kind.TOMBSTONE: len(keys), None: 1}
         assert outcomes[-1] is None, "in the order of the request"
-        assert said == {"Read", "Commit", "Decided"}
+        assert ops == {"Read", "Commit", "Decided"}
         # Two batches to three peers: lock, read, commit, notification and unlock, with responses.
         assert sum(n for what, n in sent.items() if what != "drive op") < 100
-        await everywhere_gone(world)
+        await assert_listings_empty(world)
         await world.repair()
         assert (await world.census()).sets[0].objects == 1, "the bucket's document"
 
@@ -96,7 +96,7 @@ def test_markers_hide_versions_and_ids_delete_them(size: int) -> None:
         await fill(world, keys, size)
         await fill(world, keys[::2], size)
         assert kinds(await delete_all(world, by_name([*keys, "new"]))) == {Kind.MARKER: 13}
-        await everywhere_gone(world)
+        await assert_listings_empty(world)
         there = await versions(world)
         assert len(there) == 12 + 6 + 13
         data = {v.key: v.version_id for v in reversed(there) if not v.is_marker}
@@ -344,11 +344,11 @@ def test_member_power_off_during_batch_delete(message: int, with_versions: bool)
         world.on_send = lambda sender, target, what: None
         assert world.clock.monotonic() - began < OFFLINE_AFTER_S + 3
         assert not [one for one in outcomes if isinstance(one, HoldfastError)]
-        await everywhere_gone(world)
+        await assert_listings_empty(world)
         if not world.node(4).process.alive:
             await world.power_on(4)
         await world.repair()
-        await everywhere_gone(world)
+        await assert_listings_empty(world)
         assert len(await versions(world)) == (2 * len(keys) if with_versions else 0)
         assert not (await world.census()).short
 
@@ -380,7 +380,7 @@ def test_coordinator_power_off_during_batch_delete(message: int) -> None:
         there = await versions(world)
         assert {v.key for v in there if not v.is_marker} == set(keys), "no version was lost"
         assert kinds(await delete_all(world, wanted, at=3)) == {Kind.MARKER: len(keys)}
-        await everywhere_gone(world)
+        await assert_listings_empty(world)
 
     simulate(scenario)
 
@@ -401,9 +401,11 @@ def test_lost_quorum_is_reported_per_key() -> None:
     simulate(scenario)
 
 
-async def hidden_and_whole(world: InProcessCluster, keys: Sequence[str], size: int = 100) -> None:
+async def assert_hidden_and_intact(
+    world: InProcessCluster, keys: Sequence[str], size: int = 100
+) -> None:
     """Checks that each key has one delete marker, and that nodes 3 and 4 alone can read its data after repair."""
-    await everywhere_gone(world)
+    await assert_listings_empty(world)
     await world.repair()
     assert not (await world.census()).short
     there = await versions(world)
@@ -423,10 +425,10 @@ def test_drives_copy_shards_locally_if_feature_level_allows(level: int, size: in
         await versioned(world)
         await fill(world, names(4), size)
         world.node(2).membership.publish(LEVEL, level)
-        said = verbs_heard(world)
+        ops = record_ops(world)
         assert kinds(await delete_all(world, by_name(names(4)))) == {Kind.MARKER: 4}
-        assert ("CommitCopy" in said) == (level == feature_levels.COPIES)
-        await hidden_and_whole(world, names(4), size)
+        assert ("CommitCopy" in ops) == (level == feature_levels.COPIES)
+        await assert_hidden_and_intact(world, names(4), size)
 
     simulate(scenario)
 
@@ -442,7 +444,7 @@ def test_drives_without_source_shard_get_it_from_peers(lacking: int) -> None:
                 DriveFault.NOT_FOUND if isinstance(op, CommitCopy) else None
             )
         assert kinds(await delete_all(world, by_name(names(4)))) == {Kind.MARKER: 4}
-        await hidden_and_whole(world, names(4))
+        await assert_hidden_and_intact(world, names(4))
 
     simulate(scenario)
 
@@ -464,6 +466,6 @@ def test_failed_local_copies_are_retried_as_copies() -> None:
             world.disk(slot).refuse = partial(late_once, slot)
         assert kinds(await delete_all(world, by_name(names(4)))) == {Kind.MARKER: 4}
         assert set(asked.values()) == {2}
-        await hidden_and_whole(world, names(4))
+        await assert_hidden_and_intact(world, names(4))
 
     simulate(scenario)

@@ -15,7 +15,7 @@ from tests.fakes.virtual_time import LoopClock, run_virtual
 def test_slot_with_incomplete_response_is_left_out() -> None:
     done = drive_ops.encode(drive_ops.Done())
 
-    def verbs_at(member: SetMember, items: Any, *, deadline: float) -> asyncio.Future[Any]:
+    def run_ops(member: SetMember, items: Any, *, deadline: float) -> asyncio.Future[Any]:
         answer = asyncio.get_running_loop().create_future()
         answer.set_result((done,) * (len(items) - 1))  # the last one is missing
         return answer
@@ -23,13 +23,13 @@ def test_slot_with_incomplete_response_is_left_out() -> None:
     async def scenario() -> None:
         members = [SetMember("n1", (0, 1), (b"a", b"b"))]
         cluster: Any = SimpleNamespace(
-            clock=LoopClock(), reachable=lambda view: members, verbs_at=verbs_at
+            clock=LoopClock(), reachable=lambda view: members, run_ops=run_ops
         )
         view: Any = SimpleNamespace(drive_of=(b"a", b"b"))
         two = [drive_ops.Read(b"b\0k"), drive_ops.Read(b"b\0l")]
-        told = await call_slots(
+        replies = await call_slots(
             cluster, view, {0: two, 1: two}, deadline=LoopClock().monotonic() + 9
         )
-        assert told == {0: [drive_ops.Done()] * 2}
+        assert replies == {0: [drive_ops.Done()] * 2}
 
     run_virtual(scenario())

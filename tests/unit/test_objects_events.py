@@ -33,7 +33,7 @@ class WebhookCluster(EventCluster):
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
-        self.told: list[dict[str, Any]] = []
+        self.delivered: list[dict[str, Any]] = []
         self.answer: Callable[[dict[str, Any]], int] = lambda event: 200
 
     def run_once(self, engine: Engine) -> Awaitable[None]:
@@ -45,12 +45,12 @@ class WebhookCluster(EventCluster):
         (event,) = json.loads(data)["Records"]
         status = self.answer(event)
         if status == 200:
-            self.told.append(event)
+            self.delivered.append(event)
         return status
 
     @property
-    def keys_told(self) -> list[str]:
-        return [event["s3"]["object"]["key"] for event in self.told]
+    def delivered_keys(self) -> list[str]:
+        return [event["s3"]["object"]["key"] for event in self.delivered]
 
 
 def run(scenario: Callable[[WebhookCluster], Awaitable[None]]) -> None:
@@ -80,16 +80,16 @@ def test_each_event_is_delivered_once_and_in_order() -> None:
         await world.remove("a b/ü", at=3)
         await world.remove("never there", at=3)
         await world.run_delivery()
-        names = [event["eventName"] for event in world.told]
+        names = [event["eventName"] for event in world.delivered]
         assert names == ["ObjectCreated:Put"] * 6 + ["ObjectRemoved:Delete"]
-        about = [event["s3"]["object"] for event in world.told]
+        about = [event["s3"]["object"] for event in world.delivered]
         assert [one["eTag"] for one in about[:6]] == etags
         assert {one["key"] for one in about} == {"a+b/%C3%BC"}
         order = [one["sequencer"] for one in about]
         assert order == sorted(set(order))
         assert await left(world) == 0
         await world.run_delivery()
-        assert len(world.told) == 7
+        assert len(world.delivered) == 7
 
     run(scenario)
 
@@ -112,7 +112,11 @@ def test_writes_during_delivery_lose_no_event() -> None:
         done.set()
         await delivering
         await world.run_delivery()
-        assert len({e["s3"]["object"]["sequencer"] for e in world.told}) == len(world.told) == 48
+        assert (
+            len({e["s3"]["object"]["sequencer"] for e in world.delivered})
+            == len(world.delivered)
+            == 48
+        )
         assert await left(world) == 0
 
     run(scenario)
@@ -153,7 +157,7 @@ def test_sequential_writes_on_different_nodes_keep_their_order(
         done.set()
         await delivering
         await world.run_delivery()
-        assert [event["s3"]["object"]["eTag"] for event in world.told] == etags
+        assert [event["s3"]["object"]["eTag"] for event in world.delivered] == etags
 
     run(scenario)
 
@@ -165,18 +169,18 @@ def test_acknowledged_events_survive_power_off() -> None:
         async def scenario(world: WebhookCluster, moment: int = moment) -> None:
             nonlocal acknowledged
             await world.make("bucket", **{NOTIFICATION: RULE})
-            sure: list[str] = []
+            acknowledged_etags: list[str] = []
 
             async def write() -> None:
                 for n in range(8):
-                    sure.append(await put(world, "k", b"%d" % n))
+                    acknowledged_etags.append(await put(world, "k", b"%d" % n))
 
             await world.lose_power_at(moment, write)
-            told = [event["s3"]["object"]["eTag"] for event in world.told]
-            assert set(sure) <= set(told), moment
-            first = [told.index(etag) for etag in sure]
+            delivered = [event["s3"]["object"]["eTag"] for event in world.delivered]
+            assert set(acknowledged_etags) <= set(delivered), moment
+            first = [delivered.index(etag) for etag in acknowledged_etags]
             assert first == sorted(first), moment
-            acknowledged += len(sure)
+            acknowledged += len(acknowledged_etags)
 
         run(scenario)
     assert acknowledged > 20
@@ -204,7 +208,7 @@ def test_failing_webhook_is_retried_with_backoff() -> None:
         world.answer = lambda event: 200
         await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
         await world.run_delivery()
-        assert len(world.told) == 3 and status.waiting.total() == 0 and await left(world) == 0
+        assert len(world.delivered) == 3 and status.waiting.total() == 0 and await left(world) == 0
         await world.run_delivery(1)
         assert status.problem == ""
 
@@ -222,11 +226,11 @@ def test_rejected_event_blocks_only_its_key_and_expires(
         for key in ("bad", "good", "bad", "fine"):
             await put(world, key)
         await world.run_delivery(4)
-        assert sorted(world.keys_told) == ["fine", "good"]
+        assert sorted(world.delivered_keys) == ["fine", "good"]
         assert world.node(1).engine.delivery.status.waiting.total() == 2
         await asyncio.sleep(30)
         await world.run_delivery()
-        assert await left(world) == 0 and len(world.told) == 2
+        assert await left(world) == 0 and len(world.delivered) == 2
 
     run(scenario)
 
@@ -237,15 +241,15 @@ def test_unreadable_outbox_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
         await put(world, "k")
 
         async def lost(*_: Any, **__: Any) -> None:
-            raise QuorumLost("two nodes are away")
+            raise QuorumLost("two nodes are offline")
 
         delivery = world.node(1).engine.delivery
         with monkeypatch.context() as patched:
             patched.setattr(world.node(1).engine.data_path.documents, "read", lost)
             await world.run_delivery()
-        assert "two nodes are away" in delivery.status.problem and not world.told
+        assert "two nodes are offline" in delivery.status.problem and not world.delivered
         await world.run_delivery()
-        assert world.keys_told == ["k"]
+        assert world.delivered_keys == ["k"]
 
     run(scenario)
 
@@ -281,7 +285,7 @@ def test_full_outbox_refuses_writes_and_loses_nothing(monkeypatch: pytest.Monkey
                 taken += 1
         assert taken >= limits.EVENTS_TRIES
         await world.run_delivery()
-        assert {f"k{n}" for n in range(taken)} == set(world.keys_told)
+        assert {f"k{n}" for n in range(taken)} == set(world.delivered_keys)
         await put(world, "again")
 
     run(scenario)

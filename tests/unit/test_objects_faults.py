@@ -25,6 +25,7 @@ from node.protocol.drive_ops import DriveFault
 from node.quorum.messages import ShardWriteHeader
 from node.shards.bodies import BytesBody
 from node.shards.receiver import ShardReceiver
+from node.storage_engine.catalog import rows
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, content, simulate
 from tests.fakes.memory_drive import Disk
 
@@ -39,8 +40,6 @@ def corrupt_file(disk: Disk, at: int = -5) -> None:
 
 def corrupt_inline(world: InProcessCluster, disk: Disk, key: str) -> None:
     """Flips a bit of an inline shard and keeps the row's checksum valid."""
-    from node.storage_engine.catalog import rows
-
     name = b"bucket\0" + key.encode()
     row = rows.REGISTER + name
     old = rows.decode_register(row, disk.engine.get(row) or b"")
@@ -129,7 +128,7 @@ def test_two_offline_nodes_allow_reads_but_no_writes() -> None:
                 await world.put("more", content(size))
         with pytest.raises(Unavailable):
             await world.delete("small")
-        assert world.clock.monotonic() - began < 1.0, "refused at once"
+        assert world.clock.monotonic() - began < 1.0, "refused immediately"
         await world.power_on(4)
         await world.put("more", content(LARGE), at=4)
         await world.delete("small", at=1)
@@ -194,7 +193,7 @@ def test_full_drives(size: int) -> None:
         world.disk(14).full = world.disk(1).full = True
         with pytest.raises(Unavailable) as refused:
             await world.put("too much", content(size, 2))
-        assert refused.value.drives_full, "the client is told that waiting does not help"
+        assert refused.value.drives_full, "a retry would not help"
         assert await world.get("before", at=3) == content(size)
         await world.delete("before", at=2)  # a delete must not need free space
         for slot in range(16):
@@ -211,8 +210,8 @@ def test_corrupt_shards_are_replaced_mid_read_and_repaired() -> None:
         await world.bucket()
         await world.put("k", content(LARGE))
         await world.repair()
-        rotten = list(range(0, 16, 2))  # as many as the parity
-        for slot in rotten:
+        corrupt = list(range(0, 16, 2))  # as many as the parity
+        for slot in corrupt:
             corrupt_file(world.disk(slot), -5 if slot % 4 else 200)
         reported: list[str] = []
         for node in (1, 2, 3, 4):
@@ -222,7 +221,7 @@ def test_corrupt_shards_are_replaced_mid_read_and_repaired() -> None:
         await world.repair()
         for slot in range(1, 16, 2):
             corrupt_file(world.disk(slot))
-        assert await world.get("k", at=1) == content(LARGE), "the first eight are whole again"
+        assert await world.get("k", at=1) == content(LARGE), "the first eight were repaired"
 
     simulate(scenario)
 
@@ -549,43 +548,43 @@ def test_failed_requests_leak_no_buffer() -> None:
 
 # ---- multipart uploads ----
 async def upload_parts_that_were_missed(
-    world: InProcessCluster, dark_ones: Sequence[int]
+    world: InProcessCluster, offline_nodes: Sequence[int]
 ) -> tuple[str, tuple[CompletedPart, ...]]:
     """Uploads one part while each of these nodes is offline. Returns the upload id and the parts."""
     info = await world.on(1, lambda o, d: o.create_upload("bucket", "big", NewObject(), deadline=d))
     chosen = []
-    for number, dark in enumerate(dark_ones, start=1):
-        world.power_off(dark)
+    for number, offline in enumerate(offline_nodes, start=1):
+        world.power_off(offline)
         await world.detect_failures()
         part = await world.on(
-            dark % 4 + 1,
+            offline % 4 + 1,
             lambda o, d, n=number: o.upload_part(
                 "bucket", "big", info.upload_id, n, BytesBody(content(5 * MIB, n)), deadline=d
             ),
         )
         chosen.append(CompletedPart(number=number, etag=part.etag))
-        await world.power_on(dark)
+        await world.power_on(offline)
         await world.detect_failures()
     return info.upload_id, tuple(chosen)
 
 
-@pytest.mark.parametrize("dark_ones", [(4, 3), (4, 3, 2), (4, 3, 2, 1)])
+@pytest.mark.parametrize("offline_nodes", [(4, 3), (4, 3, 2), (4, 3, 2, 1)])
 def test_upload_completes_although_each_part_missed_a_node(
-    dark_ones: tuple[int, ...],
+    offline_nodes: tuple[int, ...],
 ) -> None:
     """Eight, four or no drives have all parts, but nine must, so the missing shards are rebuilt first."""
 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        upload_id, chosen = await upload_parts_that_were_missed(world, dark_ones)
+        upload_id, chosen = await upload_parts_that_were_missed(world, offline_nodes)
         record = await world.on(
             2,
             lambda o, d: o.complete_upload(
                 "bucket", "big", upload_id, chosen, checksums={}, deadline=d
             ),
         )
-        assert len(record.parts) == len(dark_ones)
-        whole = b"".join(content(5 * MIB, n) for n in range(1, len(dark_ones) + 1))
+        assert len(record.parts) == len(offline_nodes)
+        whole = b"".join(content(5 * MIB, n) for n in range(1, len(offline_nodes) + 1))
         assert await world.get("big", at=3) == whole
         await world.repair()
         assert not (await world.census()).short

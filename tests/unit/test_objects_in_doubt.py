@@ -17,9 +17,9 @@ SMALL, LARGE = 2_000, MIB + 300_000
 OLD, NEW = b"old", b"new"
 
 
-@pytest.mark.parametrize("dark", [False, True])
+@pytest.mark.parametrize("offline", [False, True])
 @pytest.mark.parametrize("reached", range(17))
-def test_reader_resolves_partial_commit(reached: int, dark: bool) -> None:
+def test_reader_resolves_partial_commit(reached: int, offline: bool) -> None:
     """All commit responses are lost, so only the drives know the outcome."""
 
     async def scenario(world: InProcessCluster) -> None:
@@ -39,7 +39,7 @@ def test_reader_resolves_partial_commit(reached: int, dark: bool) -> None:
         for disk in disks:
             disk.refuse = lambda op: None
         wanted = (NEW,) if reached >= 8 else (OLD,)
-        if dark:
+        if offline:
             world.power_off(COORDINATOR)
             await world.detect_failures()
             wanted = (OLD, NEW)  # depends on the remaining drives
@@ -52,12 +52,12 @@ def test_reader_resolves_partial_commit(reached: int, dark: bool) -> None:
                         await world.keys(at=node)
                     seen = await world.get("k", at=node)
                 except Unavailable:
-                    assert dark and first is None, "settled by all, or by none yet"
+                    assert offline and first is None, "a resolved write must stay readable"
                     continue
                 assert seen in wanted
-                assert first in (None, seen), "first seen and then gone"
+                assert first in (None, seen), "a read changed its result"
                 first = seen
-        if dark:
+        if offline:
             await world.power_on(COORDINATOR)
         for node in (1, 2, 3, 4):
             seen = await world.get("k", at=node)

@@ -31,7 +31,7 @@ ALL = (
 )
 
 
-class Quick(InProcessCluster):
+class ShortDays(InProcessCluster):
     """A cluster with short days."""
 
     day_s = DAY_S
@@ -103,7 +103,7 @@ def keys_of(report: dict[str, Any]) -> list[str]:
 
 
 def run(scenario) -> None:
-    simulate_with(Quick, scenario)
+    simulate_with(ShortDays, scenario)
 
 
 def test_a_report_has_the_layout_of_aws() -> None:
@@ -152,7 +152,7 @@ def test_report_files_trigger_notifications() -> None:
         )
         await work(world)
         await world.run_delivery()
-        names = [key.rpartition("/")[2] for key in world.keys_told]
+        names = [key.rpartition("/")[2] for key in world.delivered_keys]
         assert sorted(names) == ["manifest.checksum", "manifest.json", "symlink.txt"]
 
     simulate_with(WebhookCluster, scenario)
@@ -370,7 +370,7 @@ def test_failing_destination_blocks_no_other_report() -> None:
         await work(world)
         assert "bucket/daily" in world.node(1).engine.inventories.problem
         assert len(await world.keys(bucket="elsewhere")) == 3
-        await world.on(1, lambda o, d: o.create_bucket("reports", "somebody else", deadline=d))
+        await world.on(1, lambda o, d: o.create_bucket("reports", "other owner", deadline=d))
         await asyncio.sleep(limits.BUCKET_CACHE_S)
         await work(world, turns=2)
         assert await world.keys(bucket="reports") == []

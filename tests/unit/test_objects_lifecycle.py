@@ -18,7 +18,7 @@ from tests.unit.test_objects_versions import delete, put, versions
 DAY_S = 100.0
 
 
-class Quick(InProcessCluster):
+class ShortDays(InProcessCluster):
     """A cluster with short days."""
 
     day_s = DAY_S
@@ -51,7 +51,7 @@ async def work(world: InProcessCluster, turns: int = 3) -> int:
 
 
 def run(scenario) -> None:
-    simulate_with(Quick, scenario)
+    simulate_with(ShortDays, scenario)
 
 
 def test_days_end_at_midnight() -> None:
@@ -188,9 +188,9 @@ def test_expiration_pauses_while_drives_are_offline_and_resumes(
         await midnight(world)
         await world.crash_during(1, 60, world.node(1).engine.lifecycle.run_once())
         there = await world.keys(at=2)
-        assert there, "the power went before the end"
+        assert there, "the job finished before the crash point"
         assert await work(world) == 0
-        assert "drives are away" in world.node(2).engine.lifecycle.status.problem
+        assert "offline" in world.node(2).engine.lifecycle.status.problem
         await world.power_on(1)
         await asyncio.sleep(2)
         await work(world)
@@ -231,7 +231,7 @@ def test_failing_abort_blocks_no_other_expiration(
                 name: str, key: str, *rest: str, abort=abort, deadline: float
             ) -> None:
                 if key == "a":
-                    raise Undecided("nobody can say what is there")
+                    raise Undecided("in doubt")
                 await abort(name, key, *rest, deadline=deadline)
 
             monkeypatch.setattr(node.objects, "abort_upload", refusing)

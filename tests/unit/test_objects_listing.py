@@ -64,7 +64,7 @@ async def listed(
         found += sorted(merged, key=lambda name: name.removeprefix("group ").encode())
         if page.next_after is None:
             return found
-        assert merged, "a page that goes on is not empty"
+        assert merged, "a truncated page is not empty"
         after = page.next_after
     raise AssertionError("a listing without end")
 
@@ -79,7 +79,7 @@ async def check(world: InProcessCluster, keys: set[str], rng: random.Random) -> 
         assert got == want, (prefix, delimiter, limit)
 
 
-async def put_judged(world: InProcessCluster, key: str, there: bool) -> None:
+async def put_conditionally(world: InProcessCluster, key: str, there: bool) -> None:
     """Writes conditionally. Such a write reads first, so no drive refuses it for a wrong base."""
     conditions = Conditions(if_match=("*",)) if there else Conditions(if_none_match=("*",))
     body = BytesBody(b"unknown")
@@ -109,12 +109,12 @@ def test_listings_match_the_model(seed: int) -> None:
 
         await change(15)
         await check(world, keys, rng)
-        dark = rng.randrange(1, 5)
-        world.power_off(dark)
+        offline = rng.randrange(1, 5)
+        world.power_off(offline)
         await world.detect_failures()
         await change(10)
         await check(world, keys, rng)
-        await world.power_on(dark)  # its drives are stale
+        await world.power_on(offline)  # its drives are stale
         await check(world, keys, rng)
         await change(5)
         # Writes that reach some drives and whose responses are all lost.
@@ -128,7 +128,7 @@ def test_listings_match_the_model(seed: int) -> None:
                 )
             world.lose = lambda sender, target, what: what == "COMMIT answer"
             with pytest.raises(OutcomeUnknown):
-                await put_judged(world, key, key in keys)
+                await put_conditionally(world, key, key in keys)
             world.lose = lambda sender, target, what: False
             for disk in disks:
                 disk.refuse = lambda op: None

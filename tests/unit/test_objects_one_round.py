@@ -97,9 +97,7 @@ def test_wrong_guess_loses_no_write() -> None:
             at, value = 1 + turn % 4, f"{turn}".encode()
             traffic.clear()
             await world.put("k", value, at=at)
-            assert traffic.asked["Commit"] <= 32, (
-                "one wrong guess, then the tops that were refused with"
-            )
+            assert traffic.asked["Commit"] <= 32, "at most one wrong guess"
             assert await everywhere(world) == {value}
             await asyncio.sleep(0.5)
         # Every node has now guessed wrong so often that it reads first.
@@ -146,7 +144,7 @@ def hold(world: InProcessCluster, numbers: tuple[int, ...]) -> Owner:
     return owner
 
 
-def let_go(world: InProcessCluster, owner: Owner) -> None:
+def release(world: InProcessCluster, owner: Owner) -> None:
     now = asyncio.get_running_loop().time()
     for node in world.nodes.values():
         node.engine.locks.table.release(Release(("object:bucket/k",), owner), now)
@@ -164,7 +162,7 @@ def test_write_waits_for_lock_holder_and_skips_its_drives(held: tuple[int, ...])
         if len(held) > 1:
             assert not writing.done()
             assert traffic.asked["Commit"] == 16 - 4 * len(held)
-        let_go(world, owner)
+        release(world, owner)
         await writing
         await asyncio.sleep(3)
         assert traffic.asked["Commit"] == 16
@@ -207,15 +205,15 @@ def test_writers_that_split_the_lock_servers_both_succeed() -> None:
     simulate(scenario)
 
 
-@pytest.mark.parametrize("dark", [1, 4])
-def test_concurrent_creates_succeed_with_a_node_offline(dark: int) -> None:
+@pytest.mark.parametrize("offline", [1, 4])
+def test_concurrent_creates_succeed_with_a_node_offline(offline: int) -> None:
     """Twelve drives could split 8 to 4, but a write needs 9 to commit and 8 refusals to fail."""
 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        one, other = [number for number in (1, 2, 3, 4) if number != dark][:2]
+        one, other = [number for number in (1, 2, 3, 4) if number != offline][:2]
         await world.keys(at=other)  # caches the bucket, so that both are equally fast
-        world.power_off(dark)
+        world.power_off(offline)
         # The loop starts before the node is declared offline.
         await asyncio.sleep(QUIET_AFTER_S + 0.1)
         for turn in range(6):
@@ -231,13 +229,13 @@ def test_epoch_cache_is_bounded_and_starts_optimistic() -> None:
     epochs = EpochCache()
     for number in range(EPOCH_CACHE_KEYS + 10):
         epochs.wrote(0, b"b\0%d" % number, ep.make(1, bytes(16)), is_object=True)
-    assert epochs.guess(0, "b", b"b\0%d" % 5).base == ep.ZERO, "the oldest went"
+    assert epochs.guess(0, "b", b"b\0%d" % 5).base == ep.ZERO, "the oldest was evicted"
     guess = epochs.guess(0, "b", b"b\0%d" % 15)
     assert guess.likely and guess.base == ep.make(1, bytes(16))
     for _ in range(5):
         epochs.record_outcome(guess, right=False)
     assert not epochs.guess(0, "b", b"b\0%d" % 15).likely
-    assert epochs.guess(0, "b", b"b\0new").likely, "keys that are new are counted by themselves"
+    assert epochs.guess(0, "b", b"b\0new").likely, "new keys have their own statistics"
     epochs.floor(0, ep.make(2, b"\x07" * 16))
     assert epochs.guess(0, "b", b"b\0new").base > ep.make(2, b"\xff" * 16)
     assert epochs.guess(1, "b", b"b\0new").base == ep.ZERO
@@ -262,7 +260,7 @@ def test_an_attempt_keeps_the_view_that_it_began_with() -> None:
         await asyncio.sleep(0.02)
         assert views == {0}
         world.node(1).engine.cluster.views[0].number = 1  # as a drive replacement does
-        let_go(world, owner)
+        release(world, owner)
         await writing
         assert views == {0}
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import random
 from collections.abc import Coroutine
 from typing import Any
@@ -23,6 +24,7 @@ from node.errors import (
 from node.limits import BUCKET_CACHE_S, MIB, OFFLINE_AFTER_S
 from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObject
+from node.protocol import drive_ops
 from node.shards.bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, content, simulate
 
@@ -135,7 +137,7 @@ def test_offline_node_learns_new_settings_on_return() -> None:
             lambda o, d: o.configure_bucket("bucket", lambda s: s.update(policy="new"), deadline=d),
         )
         assert world.clock.monotonic() - began < OFFLINE_AFTER_S + 1, (
-            "who is dead is not waited for"
+            "an offline node is not awaited"
         )
         await world.power_on(2)
         info = await world.on(2, lambda o, d: o.known_bucket("bucket", deadline=d))
@@ -217,8 +219,6 @@ def test_compare_and_swap_loses_no_increment() -> None:
             nonlocal done
             for _ in range(6):
                 value = await world.get("k", at=at)
-                import hashlib
-
                 etag = hashlib.md5(value).hexdigest()
                 result = await outcome(
                     put(world, at, b"%d" % (int(value) + 1), Conditions(if_match=(etag,)))
@@ -299,8 +299,6 @@ def test_put_succeeds_after_half_of_the_drives_fenced_the_bucket() -> None:
     """The first attempt gets k shards but can never reach a write quorum, so it is rolled back."""
 
     async def scenario(world: InProcessCluster) -> None:
-        from node.protocol import drive_ops as verbs
-
         await world.bucket()
         await world.put("k", b"old")
         info = await world.on(1, lambda o, d: o.head_bucket("bucket", deadline=d))
@@ -310,7 +308,7 @@ def test_put_succeeds_after_half_of_the_drives_fenced_the_bucket() -> None:
                 if drive.disk in disks[8:]:
                     drive.answer(
                         drive.disk.drive_id
-                        + verbs.encode(verbs.BucketFence("bucket", info.generation))
+                        + drive_ops.encode(drive_ops.BucketFence("bucket", info.generation))
                     )
         # The retry succeeds after the bucket is reopened.
         await world.put("k", content(3_000))
@@ -325,15 +323,13 @@ def test_write_fenced_by_half_of_the_drives_is_rolled_back() -> None:
     """The write has k shards, but not even rolling it forward can reach a write quorum."""
 
     async def scenario(world: InProcessCluster) -> None:
-        from node.protocol import drive_ops as verbs
-
         await world.bucket()
         await world.put("k", b"old")
         info = await world.on(1, lambda o, d: o.head_bucket("bucket", deadline=d))
         closing = [drive for node in world.up() for drive in node.drives][8:]
         for drive in closing:
-            fence = verbs.BucketFence("bucket", info.generation)
-            drive.answer(drive.disk.drive_id + verbs.encode(fence))
+            fence = drive_ops.BucketFence("bucket", info.generation)
+            drive.answer(drive.disk.drive_id + drive_ops.encode(fence))
         commits = 0
 
         def cut(sender: str, target: str, what: str) -> None:

@@ -48,9 +48,9 @@ async def check(world: InProcessCluster, data: dict[str, bytes]) -> None:
         assert await world.keys(at=at) == sorted(data)
 
 
-async def move(world: InProcessCluster, bound_s: float = 900.0) -> None:
+async def move(world: InProcessCluster, timeout_s: float = 900.0) -> None:
     """Runs the rebalancer on every node until the rebalance has finished."""
-    async with asyncio.timeout(bound_s):
+    async with asyncio.timeout(timeout_s):
         while world.former_weights is not None:
             for node in world.up():
                 await world.spawn(node.process, node.engine.resolver.round())
@@ -99,7 +99,7 @@ def test_a_new_pool_takes_its_share_while_the_cluster_is_used() -> None:
         await move(world)
         await check(world, data)
         assert live_keys(world, 0) | live_keys(world, 1) == data.keys()
-        assert not live_keys(world, 0) & live_keys(world, 1), "each key has one home"
+        assert not live_keys(world, 0) & live_keys(world, 1), "each key is in one pool"
         assert live_keys(world, 1), "the new pool got its share"
         usage = await world.on(1, lambda o, d: o.usage(["bucket"], deadline=d))
         assert usage["bucket"] == BucketUsage(
@@ -156,7 +156,7 @@ def test_node_with_stale_placement_refuses_relocated_keys() -> None:
         ):
             with pytest.raises(PlacementChanged):
                 await work()
-        assert await world.get("k3", at=2) == data["k3"], "what nobody touched is still right"
+        assert await world.get("k3", at=2) == data["k3"], "an unrelocated key is still readable"
         world.publish_topology((2,))
         assert await world.get("k1", at=2) == content(SMALL, 201)
         with pytest.raises(PreconditionFailed):
@@ -255,7 +255,7 @@ def test_previous_copy_does_not_undo_a_delete() -> None:
                 await world.spawn(node.process, node.engine.collector.run_once())
             await asyncio.sleep(40.0)
         assert "k1" not in await world.keys()
-        with pytest.raises(Exception, match="does not exist"):
+        with pytest.raises(NoSuchKey):
             await world.get("k1")
         await move(world)
         assert "k1" not in await world.keys()
@@ -366,13 +366,13 @@ def test_history_is_linearizable_during_rebalance(seed: int) -> None:
         await asyncio.gather(*running)
         keys = await world.keys()
         for key in {operation.key for operation in clients.history}:
-            told = [operation for operation in clients.history if operation.key == key]
+            operations = [operation for operation in clients.history if operation.key == key]
             now = world.clock.monotonic()
             last = Operation(key=key, kind=Did.READ, client="end", start=now)
             await clients.ask(last, 1)
             last.outcome, last.end = Outcome.DONE, world.clock.monotonic()
             assert (key in keys) == (last.value != 0), "a list shows what a read shows"
-            verdict = linearizable([*told, last])
+            verdict = linearizable([*operations, last])
             assert verdict.fine, "\n".join(verdict.story)
         assert len(clients.history) > 100
 
@@ -397,12 +397,12 @@ def test_stuck_key_blocks_no_other_relocation(
         await fill(world)
         monkeypatch.setattr(rebalance, "MAX_PENDING_MOVE_DELETES", 3)
         monkeypatch.setattr(rebalance, "REDUNDANCY_SCAN_PAGE", 2)
-        is_home, stuck = rebalance.Rebalancer.is_relocated, b"bucket\0k3"
+        is_relocated, stuck = rebalance.Rebalancer.is_relocated, b"bucket\0k3"
 
         async def asked(self: rebalance.Rebalancer, key: bytes) -> bool:
             if key == stuck:
-                raise Undecided("nobody can say what is there")
-            return await is_home(self, key)
+                raise Undecided("in doubt")
+            return await is_relocated(self, key)
 
         monkeypatch.setattr(rebalance.Rebalancer, "is_relocated", asked)
         world.set_weights(0, 1)
@@ -438,6 +438,6 @@ def test_previous_copy_is_kept_while_the_new_one_is_corrupt(size: int, overwritt
             await move(world, 10 * MOVE_GRACE_S)
         assert live_keys(world, 0) == {"k"}
         problems = [node.engine.rebalancer.status.problem for node in world.up()]
-        assert any("bucket/k: 0 of its new shards are verified" in text for text in problems)
+        assert any("bucket/k: 0 new shards" in text for text in problems)
 
     simulate(scenario, **TWO_POOLS)

@@ -13,6 +13,7 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
+from node.storage_engine.catalog import rows
 from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 from tests.fakes.memory_drive import Disk
 from tests.unit.test_objects_faults import corrupt_file, corrupt_inline
@@ -27,20 +28,18 @@ async def replace(world: InProcessCluster) -> Disk:
     return await world.replace(NODE, DRIVE)
 
 
-async def fill(world: InProcessCluster, turns: int = 1) -> None:
+async def rebuild(world: InProcessCluster, turns: int = 1) -> None:
     node = world.node(NODE)
     for _ in range(turns):
         await world.spawn(node.process, node.engine.rebuilder.run_once())
         await asyncio.sleep(3.0)
 
 
-def filling(world: InProcessCluster) -> bool:
+def is_rebuilding(world: InProcessCluster) -> bool:
     return world.node(NODE).drives[DRIVE].catalog.rebuilding
 
 
 def registers(disk: Disk) -> dict[bytes, bytes]:
-    from node.storage_engine.catalog import rows
-
     found = disk.engine.scan(rows.REGISTER, rows.after(rows.REGISTER))
     return {row[1:]: rows.decode_register(row, value).highest for row, value in found}
 
@@ -55,19 +54,17 @@ def test_replaced_drive_is_rebuilt_during_writes() -> None:
         await world.repair()
         before = registers(world.disks[world.names[NODE - 1]][DRIVE])
         fresh = await replace(world)
-        assert filling(world) and not registers(fresh)
+        assert is_rebuilding(world) and not registers(fresh)
         writing = asyncio.ensure_future(world.put("k1", content(SMALL, 99)))
-        await fill(world, 2)
+        await rebuild(world, 2)
         await writing
-        assert not filling(world)
+        assert not is_rebuilding(world)
         await world.put("k9", content(SMALL, 9))
         await world.repair()
         assert (await world.census()).whole
         after = registers(fresh)
         assert before.keys() <= after.keys()
-        assert all(after[key] >= highest for key, highest in before.items()), (
-            "no promise has fallen"
-        )
+        assert all(after[key] >= highest for key, highest in before.items()), "no fence was lowered"
         # With two other nodes offline, reads need the rebuilt shards.
         world.power_off(1)
         world.power_off(2)
@@ -98,8 +95,8 @@ def test_commit_from_before_the_replacement_is_refused() -> None:
             held.record, epoch=ep.make(ep.number(base) + 1, bytes(15) + b"\7"), base=base
         )
         await replace(world)
-        await fill(world, 2)
-        assert not filling(world)
+        await rebuild(world, 2)
+        assert not is_rebuilding(world)
         for number in (1, 2, 3):
             node = world.node(number)
             for slot in view.by_node[node.name].slots:
@@ -147,8 +144,8 @@ def test_fences_without_objects_are_rebuilt() -> None:
             ),
         )
         fresh = await replace(world)
-        await fill(world, 2)
-        assert not filling(world)
+        await rebuild(world, 2)
+        assert not is_rebuilding(world)
         assert registers(fresh)[b"bucket\0never"] == highest
         assert world.node(NODE).drives[DRIVE].catalog.generations == {b"dropped": 3}
 
@@ -162,25 +159,25 @@ def test_rebuild_waits_for_write_quorum_and_for_the_new_view() -> None:
         await world.repair()
         await replace(world)
         node = world.node(NODE)
-        heard = dict(world.node(2).membership.propagated)
+        published = dict(world.node(2).membership.propagated)
         world.node(2).membership.propagated["view"] = 0
-        await fill(world)
-        assert "has not heard" in next(iter(node.engine.rebuilder.walks.values())).problem
-        world.node(2).membership.propagated.update(heard)
+        await rebuild(world)
+        assert "does not know" in next(iter(node.engine.rebuilder.walks.values())).problem
+        world.node(2).membership.propagated.update(published)
         world.power_off(1)
         world.power_off(2)
         await world.detect_failures()
-        await fill(world)
-        assert "too few drives" in next(iter(node.engine.rebuilder.walks.values())).problem
-        assert filling(world)
+        await rebuild(world)
+        assert "no quorum" in next(iter(node.engine.rebuilder.walks.values())).problem
+        assert is_rebuilding(world)
         await world.power_on(1)
         await world.power_on(2)
         for each in world.up():
             world.run_in(each.process, lambda e=each: e.engine.adopt(world.topology(e.name), ()))
             world.run_in(each.process, each.engine.gauge)
         await asyncio.sleep(1.0)
-        await fill(world, 2)
-        assert not filling(world)
+        await rebuild(world, 2)
+        assert not is_rebuilding(world)
 
     simulate(scenario)
 
@@ -196,15 +193,15 @@ def test_failing_key_blocks_no_other_and_is_retried() -> None:
         fresh.refuse = lambda op: (
             DriveFault.IO if isinstance(op, drive_ops.Repair) and op.key == bad else None
         )
-        await fill(world, 2)
+        await rebuild(world, 2)
         (walk,) = world.node(NODE).engine.rebuilder.walks.values()
-        assert filling(world) and walk.ended and list(walk.lacking) == [bad]
+        assert is_rebuilding(world) and walk.ended and list(walk.lacking) == [bad]
         assert "bucket/k2" in walk.problem
         assert len(registers(fresh)) >= 5, "all others are there"
         counted = walk.keys
         fresh.refuse = lambda op: None
-        await fill(world)
-        assert not filling(world) and walk.keys == counted, "no second walk"
+        await rebuild(world)
+        assert not is_rebuilding(world) and walk.keys == counted, "no second scan"
         assert await world.get("k2", at=NODE) == content(SMALL, 2)
 
     simulate(scenario)
@@ -223,8 +220,8 @@ def test_lost_object_does_not_block_rebuild(together: int, monkeypatch: pytest.M
             corrupt_inline(world, world.disk(slot), "small")
             corrupt_file(world.disk(slot))
         fresh = await replace(world)
-        await fill(world, 2)
-        assert not filling(world)
+        await rebuild(world, 2)
+        assert not is_rebuilding(world)
         assert {b"bucket\0small", b"bucket\0large"} <= registers(fresh).keys()
         for key in ("small", "large"):
             with pytest.raises(DataCorrupt):

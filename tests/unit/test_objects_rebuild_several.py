@@ -30,7 +30,7 @@ async def replace(world: InProcessCluster, count: int) -> None:
         await world.replace(node + 1, 3)  # every such node's last drive is replaced
 
 
-async def fill(world: InProcessCluster, turns: int = 2) -> None:
+async def rebuild(world: InProcessCluster, turns: int = 2) -> None:
     for _ in range(turns):
         for node in world.up():
             await world.spawn(node.process, node.engine.rebuilder.run_once())
@@ -39,7 +39,7 @@ async def fill(world: InProcessCluster, turns: int = 2) -> None:
             world.run_in(node.process, node.engine.gauge)
 
 
-def filling(world: InProcessCluster) -> int:
+def count_rebuilding(world: InProcessCluster) -> int:
     return sum(drive.catalog.rebuilding for node in world.up() for drive in node.drives)
 
 
@@ -51,11 +51,11 @@ def test_drives_are_rebuilt_while_a_write_quorum_remains(count: int) -> None:
         await world.put("large", content(LARGE))
         await world.repair()
         await replace(world, count)
-        assert filling(world) == count
+        assert count_rebuilding(world) == count
         assert await world.get("small") == content(SMALL)
         await world.put("new", content(SMALL, 2))
-        await fill(world)
-        assert not filling(world)
+        await rebuild(world)
+        assert not count_rebuilding(world)
         await world.repair()
         assert (await world.census()).whole
         assert await world.get("large", at=4) == content(LARGE)
@@ -74,8 +74,8 @@ def test_set_below_write_quorum_is_read_only_until_rebuilt() -> None:
         assert await world.get("large") == content(LARGE)
         with pytest.raises(Unavailable):
             await world.put("new", content(SMALL, 2))
-        await fill(world)
-        assert not filling(world)
+        await rebuild(world)
+        assert not count_rebuilding(world)
         await world.put("new", content(SMALL, 2))
         world.power_off(1)
         world.power_off(2)
@@ -130,12 +130,12 @@ def test_write_that_lost_drives_may_have_committed_needs_overwrite(
         else:
             with pytest.raises(Undecided):
                 await world.get("k")
-        await fill(world)
-        assert filling(world) == (0 if known else replaced)
+        await rebuild(world)
+        assert count_rebuilding(world) == (0 if known else replaced)
         assert await world.get("other", at=4) == content(SMALL, 2)
         await world.put("k", content(SMALL, 3))  # the remedy
         assert await world.get("k", at=4) == content(SMALL, 3)
-        await fill(world)
-        assert not filling(world)
+        await rebuild(world)
+        assert not count_rebuilding(world)
 
     simulate(scenario)

@@ -14,6 +14,7 @@ from node.limits import MIB
 from node.protocol import drive_ops
 from node.repair.key_repair import RepairResult
 from node.repair.redundancy_scan import RedundancyReport
+from node.storage_engine.catalog import rows
 from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
@@ -23,18 +24,16 @@ async def at(world: InProcessCluster, number: int, work: Coroutine[Any, Any, Any
     return await world.spawn(world.node(number).process, work)
 
 
-async def background_census(world: InProcessCluster, number: int = 1) -> RedundancyReport:
-    taker = world.node(number).engine.census
-    taker.request()
-    done = await at(world, number, taker.run_once(world.clock.monotonic() + 60))
+async def background_scan(world: InProcessCluster, number: int = 1) -> RedundancyReport:
+    scanner = world.node(number).engine.census
+    scanner.request()
+    done = await at(world, number, scanner.run_once(world.clock.monotonic() + 60))
     assert isinstance(done, RedundancyReport)
     return done
 
 
 def lose_row(world: InProcessCluster, slot: int, key: bytes) -> None:
     """Deletes a key's row, as on a drive that ignored a sync."""
-    from node.storage_engine.catalog import rows
-
     disk = world.disk(slot)
     disk.engine.write({rows.REGISTER + key: None}, {})
     disk.engine.flush()
@@ -69,14 +68,14 @@ def test_redundancy_scan_counts_objects_by_shards() -> None:
         await world.put("gone", content(SMALL))
         await world.delete("gone")
         await world.repair()
-        found = (await background_census(world)).sets[0]
+        found = (await background_scan(world)).sets[0]
         assert (found.n, found.k, found.whole, found.every_drive) == (16, 8, True, True)
         assert found.tombstones == 1 and not found.tombstones_short
         for slot in range(9):
             lose_row(world, slot, b"bucket\0small")
         world.disk(15).files.clear()  # the large object's shard
         lose_row(world, 3, b"bucket\0gone")
-        found = (await background_census(world)).sets[0]
+        found = (await background_scan(world)).sets[0]
         assert found.by_shards[7] == 1 and found.by_shards[15] == 1 and found.unreadable == 1
         assert found.tombstones_short == 1 and not found.whole
 
@@ -90,20 +89,20 @@ def test_offline_node_is_never_reported_healthy() -> None:
         await world.repair()
         world.power_off(4)
         await world.detect_failures()
-        found = (await background_census(world)).sets[0]
+        found = (await background_scan(world)).sets[0]
         assert not found.every_drive and not found.whole and found.by_shards[12] >= 1
         world.power_off(3)
         world.power_off(2)
         await world.detect_failures()
-        taker = world.node(1).engine.census
-        taker.request()
+        scanner = world.node(1).engine.census
+        scanner.request()
         with pytest.raises(HoldfastError):
-            await at(world, 1, taker.run_once(world.clock.monotonic() + 60))
-        assert taker.problem and taker.running
+            await at(world, 1, scanner.run_once(world.clock.monotonic() + 60))
+        assert scanner.problem and scanner.running
         for number in (2, 3, 4):
             await world.power_on(number)
-        done = await at(world, 1, taker.run_once(world.clock.monotonic() + 60))
-        assert done is not None and not taker.problem, "it goes on where it was"
+        done = await at(world, 1, scanner.run_once(world.clock.monotonic() + 60))
+        assert done is not None and not scanner.problem, "the scan resumes"
 
     simulate(scenario)
 
@@ -123,7 +122,7 @@ def test_write_in_progress_is_not_reported_degraded() -> None:
         await world.put("k1", content(SMALL, 2))  # node 4 is missing it during the scan
         slow = False
         await asyncio.sleep(1.0)
-        taking = asyncio.ensure_future(background_census(world))
+        taking = asyncio.ensure_future(background_scan(world))
         await world.put("k1", content(SMALL, 3))
         assert (await taking).whole
 
@@ -131,7 +130,7 @@ def test_write_in_progress_is_not_reported_degraded() -> None:
 
 
 # ---- completion check ----
-async def prove(world: InProcessCluster, turns: int) -> RedundancyReport | None:
+async def repair_and_check(world: InProcessCluster, turns: int) -> RedundancyReport | None:
     """Runs repair and the completion check on every node. Returns node 1's last redundancy report."""
     for _ in range(turns):
         for node in world.up():
@@ -145,14 +144,14 @@ async def prove(world: InProcessCluster, turns: int) -> RedundancyReport | None:
 def test_leader_runs_redundancy_scan_after_repair() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        await prove(world, 2)
-        assert world.node(1).engine.census.last is None, "nothing happened: nothing to prove"
+        await repair_and_check(world, 2)
+        assert world.node(1).engine.census.last is None, "no repair, so no scan"
         world.power_off(4)
         await world.detect_failures()
         await world.put("k", content(SMALL))
-        assert await prove(world, 3) is None, "a node is dark: not now"
+        assert await repair_and_check(world, 3) is None, "postponed while a node is offline"
         await world.power_on(4)
-        census = await prove(world, 8)
+        census = await repair_and_check(world, 8)
         assert census is not None and census.whole and census.objects >= 1
         assert all(world.node(other).engine.census.last is None for other in (2, 3, 4))
 
@@ -171,7 +170,7 @@ def test_degraded_objects_found_by_scan_are_repaired_and_rescanned() -> None:
         lose_row(world, 9, b"bucket\0small")
         world.disk(5).files.clear()
         world.node(1).engine.repairs.status.repaired += 1  # triggers the completion check
-        census = await prove(world, 14)
+        census = await repair_and_check(world, 14)
         assert census is not None and census.whole, census
         assert (await world.census()).whole
         assert await world.get("large") == content(LARGE)

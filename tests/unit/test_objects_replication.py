@@ -293,11 +293,11 @@ def test_target_catches_up_after_outage() -> None:
             await put(world, f"k{n}")
         await world.run_delivery(20)
         assert len(world.requests) < 40
-        told = await world.on(
+        report = await world.on(
             2, lambda _, d: replication(world.node(2).engine, "here", "why", deadline=d)
         )
-        (there,) = told.destinations
-        assert (there.name, there.waiting, told.problem) == ("default/there", 5, "why")
+        (there,) = report.destinations
+        assert (there.name, there.waiting, report.problem) == ("default/there", 5, "why")
         assert there.oldest_s is not None and there.oldest_s > 5
         delivery = world.node(1).engine.replication.status
         assert delivery.waiting["default/there"] == 5 and "cannot be reached" in delivery.problem
@@ -371,7 +371,7 @@ def test_unreadable_key_does_not_stop_resync(monkeypatch: pytest.MonkeyPatch) ->
                 name: str, key: str, version: str, read: Any = read, *, deadline: float
             ) -> Record | None:
                 if key == "a":
-                    raise Undecided("nobody can say what is there")
+                    raise Undecided("in doubt")
                 found: Record | None = await read(name, key, version, deadline=deadline)
                 return found
 
@@ -446,7 +446,7 @@ def test_a_holdfast_behind_a_proxy_gets_older_versions_as_well() -> None:
         await run_resync(world)
         await world.run_delivery()
         assert await state(world, "k", old.version_id) == "COMPLETED"
-        assert not busy, "what passes is no verdict"
+        assert not busy, "a transient error is retried"
         assert await versions(world, "there") == await versions(world, "here")
 
     run(scenario)
@@ -496,10 +496,10 @@ def test_a_version_that_is_queued_twice_counts_once() -> None:
         for data in (b"1", b"2"):
             await put(world, "k", data)
         assert (await run_resync(world)).lined_up == 2
-        told = await world.on(
+        report = await world.on(
             2, lambda _, d: replication(world.node(2).engine, "here", "", deadline=d)
         )
-        assert [one.waiting for one in told.destinations] == [2]
+        assert [one.waiting for one in report.destinations] == [2]
         assert world.node(1).engine.replication.status.waiting.total() == 2
 
     run(scenario)

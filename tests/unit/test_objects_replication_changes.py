@@ -76,13 +76,13 @@ def test_tags_retention_legal_hold_and_acl_are_replicated() -> None:
         until_ns = int(world.clock.now() + 86400) * 10**9
         await protect(world, "k", Subresource.RETENTION, mode=Mode.GOVERNANCE, until_ns=until_ns)
         await protect(world, "k", Subresource.LEGAL_HOLD, legal_hold=True)
-        everybody = {ACL: f"READ {ALL_USERS}"}
+        public = {ACL: f"READ {ALL_USERS}"}
         await world.on(
             4,
             lambda o, d: o.revise(
                 "here",
                 "k",
-                lambda r: records.replace(r, system=r.system | everybody),
+                lambda r: records.replace(r, system=r.system | public),
                 deadline=d,
             ),
         )

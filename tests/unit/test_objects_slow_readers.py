@@ -28,15 +28,15 @@ from tests.fakes.virtual_time import LoopClock
 
 DATA = content(8 * MIB)  # eight stripes of 1 MiB, in rows of 128 KiB
 ROW_S = 2.0  # a slow client's time per row: 64 KiB/s
-ROOM_BYTES = 20 * MIB
+LIMIT_BYTES = 20 * MIB
 
 
-class Port:
+class Downloads:
     """Downloads one key through admission control, as the S3 API does."""
 
-    def __init__(self, world: InProcessCluster, room_bytes: int = ROOM_BYTES) -> None:
+    def __init__(self, world: InProcessCluster, limit_bytes: int = LIMIT_BYTES) -> None:
         self.world = world
-        memory_bytes = int(room_bytes / S3_LANES["download"].share) + 1
+        memory_bytes = int(limit_bytes / S3_LANES["download"].share) + 1
         self.admission = Admission(LoopClock(), NullMetrics(), memory_bytes)
         self.permits = self.admission.queues[Traffic.DOWNLOAD].permits
         self.moved: dict[int, int] = {}
@@ -57,7 +57,9 @@ class Port:
                     pauses = moved < pause_after <= moved + len(chunk)
                     taking = asyncio.sleep(60.0 if pauses else row_s, len(chunk))
                     await client.watch(taking, int)
-                    assert DATA[moved : moved + len(chunk)] == chunk, "it went back too early"
+                    assert DATA[moved : moved + len(chunk)] == chunk, (
+                        "the buffer was released too early"
+                    )
                     moved += len(chunk)
                     self.moved[number] = moved
                     del chunk
@@ -101,24 +103,24 @@ def test_slow_clients_hold_little_memory_and_delay_no_fast_client(
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("key", DATA)
-        port = Port(world)
-        alone_s = await port.download(0.001)
+        downloads = Downloads(world)
+        alone_s = await downloads.download(0.001)
         with heap() as grown:
-            slow = [asyncio.ensure_future(port.download(ROW_S, n)) for n in range(1, 101)]
+            slow = [asyncio.ensure_future(downloads.download(ROW_S, n)) for n in range(1, 101)]
             highest = 0
             for _ in range(12):
                 await asyncio.sleep(0.499)
                 highest = max(highest, grown())
-            assert len(port.moved) == 101, "all of them are served"
-            assert highest < ROOM_BYTES + MIB, "no more is held than there is room for"
-            assert port.arena_bytes() < 4 * MIB, "buffers of the drives are for those who hurry"
-            assert await port.download(0.001) < 10 * alone_s
+            assert len(downloads.moved) == 101, "all of them are served"
+            assert highest < LIMIT_BYTES + MIB, "within the memory limit"
+            assert downloads.arena_bytes() < 4 * MIB, "slow clients hold no arena buffers"
+            assert await downloads.download(0.001) < 10 * alone_s
         assert not any(task.done() for task in slow)
         for task in slow:
             task.cancel()
         await asyncio.gather(*slow, return_exceptions=True)
         await asyncio.sleep(1.0)
-        assert port.permits.running == 0 and port.arena_bytes() == 0
+        assert downloads.permits.running == 0 and downloads.arena_bytes() == 0
 
     simulate(scenario)
 
@@ -127,13 +129,13 @@ def test_read_ahead_is_released_when_client_pauses() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("key", DATA)
-        port = Port(world)
-        work = asyncio.ensure_future(port.download(0.001, 1, pause_after=3 * MIB))
+        downloads = Downloads(world)
+        work = asyncio.ensure_future(downloads.download(0.001, 1, pause_after=3 * MIB))
         await asyncio.sleep(0.3)
-        assert port.moved[1] == 3 * MIB - 128 * 1024 and port.permits.running > 2 * MIB
+        assert downloads.moved[1] == 3 * MIB - 128 * 1024 and downloads.permits.running > 2 * MIB
         await asyncio.sleep(2 * SLOW_ROW_S)
-        assert port.permits.running <= 1.5 * MIB
-        assert port.arena_bytes() < 200_000, "a row, and no more, at any node"
+        assert downloads.permits.running <= 1.5 * MIB
+        assert downloads.arena_bytes() < 200_000, "a row, and no more, at any node"
         await work
 
     simulate(scenario)
@@ -143,34 +145,34 @@ def test_new_client_reclaims_read_ahead_memory() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("key", DATA)
-        port = Port(world, 4 * MIB)  # enough for one client to read ahead
-        first = asyncio.ensure_future(port.download(0.2, 1))
+        downloads = Downloads(world, 4 * MIB)  # enough for one client to read ahead
+        first = asyncio.ensure_future(downloads.download(0.2, 1))
         await asyncio.sleep(1.0)
-        assert port.permits.free < 128 * 1024 * 8
-        others = [asyncio.ensure_future(port.download(0.2, n)) for n in range(2, 12)]
+        assert downloads.permits.free < 128 * 1024 * 8
+        others = [asyncio.ensure_future(downloads.download(0.2, n)) for n in range(2, 12)]
         await asyncio.sleep(0.5)
-        assert len(port.moved) == 11
+        assert len(downloads.moved) == 11
         assert max(await asyncio.gather(first, *others)) < 1.2 * 0.2 * 64
 
     simulate(scenario)
 
 
-@pytest.mark.parametrize("damage", ["dark", "rotten"])
+@pytest.mark.parametrize("damage", ["offline", "corrupt"])
 def test_slow_downloads_survive_shard_loss(damage: str) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("key", DATA)
-        port = Port(world, MIB)  # too little to read ahead
-        slow = [asyncio.ensure_future(port.download(ROW_S, n)) for n in range(1, 6)]
+        downloads = Downloads(world, MIB)  # too little to read ahead
+        slow = [asyncio.ensure_future(downloads.download(ROW_S, n)) for n in range(1, 6)]
         await asyncio.sleep(5.0)
-        if damage == "dark":
+        if damage == "offline":
             world.power_off(3)
         else:
             for drive in world.node(2).drives:
                 for shard in drive.disk.files.values():
                     shard[len(shard) // 2] ^= 1
         assert max(await asyncio.gather(*slow)) < 1.2 * ROW_S * 64
-        assert port.permits.running == 0 and port.arena_bytes() == 0
+        assert downloads.permits.running == 0 and downloads.arena_bytes() == 0
 
     simulate(scenario)
 
@@ -182,8 +184,8 @@ def test_slow_download_keeps_its_version(change: str) -> None:
         await world.put("key", DATA)
         stored = shard_files(world)
         assert stored
-        port = Port(world, MIB)
-        slow = asyncio.ensure_future(port.download(2 * ROW_S))  # four minutes in all
+        downloads = Downloads(world, MIB)
+        slow = asyncio.ensure_future(downloads.download(2 * ROW_S))  # four minutes in all
         await asyncio.sleep(5.0)
         if change == "deleted":
             await world.delete("key", at=2)
@@ -199,8 +201,8 @@ def test_slow_download_keeps_its_version(change: str) -> None:
                 )
         await slow
         assert not active_reads.is_due()
-        assert shard_files(world) == stored, "all of it was there to the end"
+        assert shard_files(world) == stored, "kept until the download ended"
         await asyncio.sleep(2 * DRIVE_UNLINK_AFTER_S)
-        assert not shard_files(world), "and goes when nobody reads it any more"
+        assert not shard_files(world), "unlinked after the last read"
 
     simulate(scenario)

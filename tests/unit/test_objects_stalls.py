@@ -18,7 +18,7 @@ from tests.fakes.in_process_cluster import HOP_S, InProcessCluster, content, sim
 
 SMALL, STAGED = 3_000, 1_100_000
 CLIENTS = 9
-BOUND_S = 1.25  # per request
+MAX_STALL_S = 1.25  # per request
 
 
 class Stalls:
@@ -85,10 +85,10 @@ def test_power_off_stalls_no_request_for_long(victim: int, shared: bool) -> None
         stalls.stop = True
         await asyncio.gather(*tasks)
         assert not stalls.failed, stalls.failed[:5]
-        assert healthy[0] < 0.1, "without a fault nobody waits"
-        assert max(stalls.took)[0] < BOUND_S, stalls.slowest(cut)
+        assert healthy[0] < 0.1, "no stall without a fault"
+        assert max(stalls.took)[0] < MAX_STALL_S, stalls.slowest(cut)
         late = [row for row in stalls.took if row[1] > cut + 2.6]
-        assert late and max(late)[0] < 0.1, "once the death is known nobody waits"
+        assert late and max(late)[0] < 0.1, "no stall once the node is declared offline"
         print(f"\nvictim {victim}:", *stalls.slowest(cut), sep="\n   ")
 
     simulate(scenario)
@@ -137,7 +137,7 @@ def test_read_does_not_wait_for_node_lost_after_responding() -> None:
         world.lose = lose
         began = world.clock.monotonic()
         assert await world.get("key", at=3) == content(SMALL, 2)
-        assert world.clock.monotonic() - began < BOUND_S
+        assert world.clock.monotonic() - began < MAX_STALL_S
         assert not late and not world.node(4).process.alive
         writing.cancel()
 
@@ -188,19 +188,19 @@ def test_upload_uses_skipped_node_without_waiting_for_offline_node(
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await world.put("key", content(STAGED, 1))
-        unheard = [world.names[1]]
+        skipped = [world.names[1]]
 
         def lose(_sender: str, target: str, what: str) -> bool:
-            return what == "upload" and target in unheard and not unheard.remove(target)
+            return what == "upload" and target in skipped and not skipped.remove(target)
 
         world.lose = lose
         writing = asyncio.ensure_future(world.put("key", content(STAGED, 2)))
         await asyncio.sleep(cut_after_s)
-        assert not unheard and not writing.done()
+        assert not skipped and not writing.done()
         world.power_off(4)
         cut = world.clock.monotonic()
         await writing
-        assert world.clock.monotonic() - cut < BOUND_S
+        assert world.clock.monotonic() - cut < MAX_STALL_S
         assert await world.get("key", at=3) == content(STAGED, 2)
 
     simulate(scenario)

@@ -55,15 +55,15 @@ def files_of(stream: bytes) -> list[bytes]:
     return files
 
 
-@pytest.mark.parametrize(("is_short", "verbs_a_drive"), [(False, 3), (True, 9)])
-def test_stripes_are_batched_unless_memory_is_short(asked, is_short, verbs_a_drive):
+@pytest.mark.parametrize(("is_short", "ops_per_drive"), [(False, 3), (True, 9)])
+def test_stripes_are_batched_unless_memory_is_short(asked, is_short, ops_per_drive):
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         arenas = [node.arena for node in world.up() if is_short]
         taken = [arena.try_alloc(arena.size_bytes * 2 // 3) for arena in arenas]
         await world.put("k", content(SIZE))
         assert await world.get("k") == content(SIZE)
-        assert (asked["StageWrite"], asked["ShardRead"]) == (16 * verbs_a_drive, 8 * verbs_a_drive)
+        assert (asked["StageWrite"], asked["ShardRead"]) == (16 * ops_per_drive, 8 * ops_per_drive)
         for slab in taken:
             slab.release()
         await no_buffer_is_held(world)
@@ -118,7 +118,7 @@ def test_frames_reach_their_drives_at_any_chunk_size(cut):
     simulate(scenario)
 
 
-@pytest.mark.parametrize(("more", "why"), [(1, "more than it announced"), (-MIB, "ended early")])
+@pytest.mark.parametrize(("more", "why"), [(1, "exceeded"), (-MIB, "ended early")])
 def test_stream_of_wrong_length_leaves_nothing_behind(more, why):
     async def scenario(world: InProcessCluster) -> None:
         receiver, stream = receiver_at(world)

@@ -74,12 +74,12 @@ def test_usage_matches_listings(seed: int) -> None:
 
         await change(15)
         await agree()
-        dark = rng.randrange(2, 5)
-        world.power_off(dark)
+        offline = rng.randrange(2, 5)
+        world.power_off(offline)
         await world.detect_failures()
         await change(10)
         await agree()
-        await world.power_on(dark)  # its counters are stale
+        await world.power_on(offline)  # its counters are stale
         await agree()
         await world.repair()
         await agree()
@@ -135,7 +135,7 @@ def test_drives_without_counters_are_ignored_and_recounted() -> None:
             drive.catalog.delete(rows.USAGE + b"bucket")
         assert await usage(world) == BucketUsage(objects=1, size_bytes=5)
         drives[8].catalog.tallies.doubt()
-        with pytest.raises(QuorumLost, match="know how much"):
+        with pytest.raises(QuorumLost, match="7 of 16"):
             await usage(world)
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)  # until the next drive check
         failing = drives[0].disk
@@ -189,18 +189,18 @@ def test_a_write_beyond_the_quota_is_refused_before_its_body_is_read() -> None:
         await asyncio.sleep(SETTLED_S)
         await limited(world, Quota(size_bytes=1000))
         body = BytesBody(bytes(600))
-        with pytest.raises(CodedError, match="may hold 1000 bytes and has 600") as refused:
+        with pytest.raises(CodedError, match="1000 bytes and 600") as refused:
             await world.on(1, lambda o, d: o.put("bucket", "b", body, NewObject(), deadline=d))
         assert refused.value.code == "QuotaExceeded"
         assert await body.readinto(memoryview(bytearray(600))) == 600  # the body is unread
         await world.put("b", bytes(400))  # reaches the quota exactly
         # This node's own writes count immediately.
-        with pytest.raises(CodedError, match="has 1000"):
+        with pytest.raises(CodedError, match="1000 are used"):
             await world.put("c", b"1")
         await world.delete("a")
         await world.put("c", bytes(600))  # so do its deletes
         await limited(world, Quota(objects=2))
-        with pytest.raises(CodedError, match="may hold 2 objects"):
+        with pytest.raises(CodedError, match="2 objects"):
             await world.put("d", b"")
         await limited(world, Quota())
         await world.put("d", bytes(5000))

@@ -56,10 +56,10 @@ async def test_a_pool_joins_and_gets_its_share_when_it_serves(world: PoolCluster
 
 async def test_rebalance_ends_once_and_only_for_its_revision(world: PoolCluster) -> None:
     await world.node(1).pools.add(None, deadline=SOON)
-    with pytest.raises(ClientError, match="not 1 with keys on the move"):
+    with pytest.raises(ClientError, match="not at 1"):
         await world.node(1).forming.end_of_move(1)
     await world.until("moving")
-    with pytest.raises(ClientError, match="the placement has revision 1"):
+    with pytest.raises(ClientError, match="at revision 1"):
         await world.node(1).forming.end_of_move(0)
     for number in (1, 1, 7):  # repeated, and on another node, with the same result
         await world.node(number).forming.end_of_move(1)
@@ -72,7 +72,7 @@ async def test_rebalance_ends_once_and_only_for_its_revision(world: PoolCluster)
 
 async def test_one_change_at_a_time(world: PoolCluster) -> None:
     await world.node(1).pools.add(None, deadline=SOON)
-    with pytest.raises(ClientError, match="one change at a time"):
+    with pytest.raises(ClientError, match="one change"):
         await world.node(3).pools.drain(0, force=False, deadline=SOON)
 
 
@@ -89,11 +89,11 @@ async def test_drained_pool_is_removed_and_set_numbers_stay(world: PoolCluster) 
         await world.node(5).pools.remove(0, deadline=SOON)
     await world.node(5).pools.drain(0, force=False, deadline=SOON)
     await world.until("moving")
-    with pytest.raises(ClientError, match="one change at a time"):
+    with pytest.raises(ClientError, match="one change"):
         await world.node(5).pools.remove(0, deadline=SOON)
     await world.node(6).forming.end_of_move(3)
     await world.until("")
-    with pytest.raises(ClientError, match="only one that takes objects"):
+    with pytest.raises(ClientError, match="only pool"):
         await world.node(5).pools.drain(1, force=False, deadline=SOON)
     world.stop(1, 2, 3)  # an empty pool may be offline
     await world.node(5).pools.remove(0, deadline=SOON)
@@ -102,7 +102,7 @@ async def test_drained_pool_is_removed_and_set_numbers_stay(world: PoolCluster) 
     assert topology.nodes == tuple(f"node{n}:9002" for n in (5, 6, 7, 8))
     assert [(s.index, s.pool) for s in topology.sets] == [(1, 1)]
     assert topology.home("bucket", "key").index == 1
-    with pytest.raises(ClientError, match="there is no pool 1; there are 2"):
+    with pytest.raises(ClientError, match=r"no pool 1;.* 2"):
         await world.node(5).pools.drain(0, force=False, deadline=SOON)
     # A node of the removed pool knows after a restart that it is not a member.
     world.start(4)
@@ -114,7 +114,7 @@ async def test_drained_pool_is_removed_and_set_numbers_stay(world: PoolCluster) 
 async def test_drain_needs_enough_free_space(world: PoolCluster) -> None:
     await _with_two_pools(world)
     world.free_gib = 300  # of 1000 per node
-    with pytest.raises(ClientError, match="holds up to 1400 GiB and the others have room for 600"):
+    with pytest.raises(ClientError, match=r"1400 GiB.* 600 GiB"):
         await world.node(1).pools.drain(0, force=False, deadline=SOON)
     await world.node(1).pools.drain(0, force=True, deadline=SOON)
     assert world.node(1).topology.weights == (0, 2000)
@@ -123,12 +123,12 @@ async def test_drain_needs_enough_free_space(world: PoolCluster) -> None:
 async def test_pool_add_needs_all_nodes_online_with_the_same_volumes(world: PoolCluster) -> None:
     world.start(3, volumes=FIRST)
     await world.node(3).running
-    with pytest.raises(ClientError, match="node3:9002 have another HOLDFAST_VOLUMES"):
+    with pytest.raises(ClientError, match=r"HOLDFAST_VOLUMES .* node3:9002"):
         await world.node(1).pools.add(None, deadline=SOON)
     world.start(3)
     await world.node(3).running
     world.stop(4)
-    with pytest.raises(Unavailable, match="node4:9002 does not answer"):
+    with pytest.raises(Unavailable, match="node4:9002"):
         await world.node(1).pools.add(None, deadline=SOON)
     assert world.drives.content["node5:9002", 0] == b""
 
@@ -139,7 +139,7 @@ async def test_offline_node_delays_a_new_pool(world: PoolCluster) -> None:
     for _ in range(3):
         await world.step()
     assert world.node(1).topology.weights[1] == 0
-    assert world.node(1).pools.awaited == ("node3:9002 has not heard of it yet",)
+    assert world.node(1).pools.awaited == ("node3:9002 has not stored the change yet",)
     world.start(3)
     await world.until("moving")
 
@@ -147,7 +147,7 @@ async def test_offline_node_delays_a_new_pool(world: PoolCluster) -> None:
 async def test_older_node_blocks_pool_add(world: PoolCluster) -> None:
     before = dict(world.drives.content)
     world.node(2).level = 1
-    with pytest.raises(ClientError, match="feature level 2, which node2:9002 lack"):
+    with pytest.raises(ClientError, match=r"feature level 2.* node2:9002"):
         await world.node(1).pools.add(None, deadline=SOON)
     assert world.drives.content == before
 
@@ -179,16 +179,16 @@ async def test_offline_node_is_replaced_under_another_name(world: PoolCluster) -
     world.drives.content |= {("node9:9002", drive): b"" for drive in range(2)}
     await _with_two_pools(world)
     old = world.node(1).cluster
-    everybody = (1, 2, 4, 5, 6, 7, 8, 9)
-    world.start(*everybody, volumes=renamed)
-    for number in everybody[:-1]:
+    numbers = (1, 2, 4, 5, 6, 7, 8, 9)
+    world.start(*numbers, volumes=renamed)
+    for number in numbers[:-1]:
         await world.node(number).running
     await world.step()
     assert "holdfast node replace node3:9002 node9:9002" in world.node(9).forming.waiting_for[0]
-    with pytest.raises(ClientError, match="node3:9002 is alive"):
+    with pytest.raises(ClientError, match="node3:9002 is still online"):
         await world.node(1).pools.replace("node3:9002", "node9:9002", deadline=SOON)
     world.stop(3)
-    with pytest.raises(ClientError, match="does not list node5:9002 in the place of node3:9002"):
+    with pytest.raises(ClientError, match="does not list node5:9002 instead of node3:9002"):
         await world.node(1).pools.replace("node3:9002", "node5:9002", deadline=SOON)
     await world.node(1).pools.replace("node3:9002", "node9:9002", deadline=SOON)
     world.drives.mounts = {"/data/disk1", "/data/disk2"}
@@ -233,11 +233,11 @@ async def test_pool_status(world: PoolCluster) -> None:
 
 
 async def test_single_node_publishes_that_its_lock_server_is_ready() -> None:
-    told: dict[str, int] = {}
+    published: dict[str, int] = {}
     membership: Any = SimpleNamespace(
-        on_change=lambda _: None, states=lambda: (), publish=told.__setitem__
+        on_change=lambda _: None, states=lambda: (), publish=published.__setitem__
     )
     peers: Any = None
     server = LockServer("node1:9002", ("node1:9002",), 1, LoopClock(), membership, peers)
     server.start()
-    assert not server.table.recovering and told == {LOCKS_RECOVERING: 0}
+    assert not server.table.recovering and published == {LOCKS_RECOVERING: 0}

@@ -7,8 +7,8 @@ from node.protocol.drive_ops import DriveFault
 from node.repair.rollback_recovery import RollbackRecovery
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
-FORGETFUL = SimpleNamespace(path="/a", drive_id=b"a", fault=DriveFault.ROLLED_BACK)
-SOUND = SimpleNamespace(path="/b", drive_id=b"b", fault=None)
+ROLLED_BACK = SimpleNamespace(path="/a", drive_id=b"a", fault=DriveFault.ROLLED_BACK)
+HEALTHY = SimpleNamespace(path="/b", drive_id=b"b", fault=None)
 
 
 class Log:
@@ -26,9 +26,9 @@ def test_blocked_rollback_recovery_is_reported_after_a_delay():
     cluster = SimpleNamespace(
         view_of_drive=lambda _drive: SimpleNamespace(read_quorum=4),
         online=lambda _view: frozenset(online),
-        filling=lambda _view: frozenset(),
+        rebuilding_slots=lambda _view: frozenset(),
     )
-    gate = SimpleNamespace(local_drives=lambda: [FORGETFUL, SOUND])
+    gate = SimpleNamespace(local_drives=lambda: [ROLLED_BACK, HEALTHY])
 
     async def scenario():
         clock = LoopClock()

@@ -203,13 +203,13 @@ def test_sweep_resumes_across_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
     simulate(scenario)
 
 
-@pytest.mark.parametrize("dark", [False, True])
+@pytest.mark.parametrize("offline", [False, True])
 @pytest.mark.parametrize("completed", [False, True])
-def test_finished_upload_is_unlisted_before_the_response(completed: bool, dark: bool) -> None:
+def test_finished_upload_is_unlisted_before_the_response(completed: bool, offline: bool) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload, etag = await begin(world, "k")
-        if dark:
+        if offline:
             world.power_off(1)
         if completed:
             await complete(world, "k", upload, etag, at=2)

@@ -34,7 +34,7 @@ class Drive:
         self.number, self.incarnation = 0, 1
         self.ends: dict[int, int] = {}
         self.kept = Watermarks()
-        self.rollback_checked, self.forgot = True, False
+        self.rollback_checked, self.rollback_detected = True, False
 
     def restarted(self) -> None:
         self.ends[self.incarnation] = self.number
@@ -47,20 +47,20 @@ class Drive:
         self.kept = Watermarks()
         self.rollback_checked = False
 
-    def remember(self, verb: drive_ops.Remember) -> drive_ops.Reply:
-        for mark in verb.watermarks:
+    def remember(self, op: drive_ops.Remember) -> drive_ops.Reply:
+        for mark in op.watermarks:
             if mark.drive != self.drive_id:
                 self.kept.learn(mark)
             elif mark.incarnation != self.incarnation and mark.number > self.ends.get(
                 mark.incarnation, -1
             ):
-                self.forgot = True
-        if self.forgot:
-            raise DriveFailed(DriveFault.CORRUPT, "it has forgotten")
-        self.rollback_checked |= verb.pass_rollback_check
+                self.rollback_detected = True
+        if self.rollback_detected:
+            raise DriveFailed(DriveFault.CORRUPT, "rolled back")
+        self.rollback_checked |= op.pass_rollback_check
         mine = Watermark(self.drive_id, self.incarnation, self.number)
         return drive_ops.Remembered(
-            self.rollback_checked, mine, tuple(self.kept) if verb.include_others else ()
+            self.rollback_checked, mine, tuple(self.kept) if op.include_others else ()
         )
 
 
@@ -77,7 +77,7 @@ class Node:
 
 
 @dataclass
-class World:
+class Nodes:
     nodes: dict[str, Node] = field(default_factory=dict)
 
     def power_on(self, node: Node) -> None:
@@ -86,9 +86,9 @@ class World:
         drive = node.drive
 
         async def ask(
-            _drive_id: bytes, verb: drive_ops.Remember, *, deadline: float
+            _drive_id: bytes, op: drive_ops.Remember, *, deadline: float
         ) -> drive_ops.Reply:
-            return drive.remember(verb)
+            return drive.remember(op)
 
         def local_drives() -> tuple[Any, ...]:
             state = DriveState.ONLINE if drive.rollback_checked else DriveState.STARTING
@@ -126,12 +126,12 @@ class World:
         asked = self.nodes[to]
         asked.asked += 1
         if not asked.on or not asking.on:
-            raise TargetDown(f"{to} is dark")
+            raise TargetDown(f"{to} is offline")
         if asked.old:
-            raise ClientError("no question of forming")
+            raise ClientError("unknown request")
         assert asked.marks is not None
-        told = msgspec.msgpack.decode(payload, type=WatermarkExchange)
-        return msgspec.msgpack.encode(asked.marks.handle(asking.name, told))
+        exchange = msgspec.msgpack.decode(payload, type=WatermarkExchange)
+        return msgspec.msgpack.encode(asked.marks.handle(asking.name, exchange))
 
     def power_off(self, *names: str) -> None:
         for name in names:
@@ -149,8 +149,8 @@ def in_virtual_time(scenario: Callable[[], Coroutine[Any, Any, None]]) -> Callab
     return test
 
 
-async def started(count: int = 4) -> World:
-    world = World()
+async def started(count: int = 4) -> Nodes:
+    world = Nodes()
     for number in range(1, count + 1):
         world.nodes[f"n{number}"] = Node(f"n{number}", Drive(f"d{number}"))
     for node in world.nodes.values():
@@ -159,7 +159,7 @@ async def started(count: int = 4) -> World:
     return world
 
 
-async def written(world: World, number: int) -> None:
+async def written(world: Nodes, number: int) -> None:
     for node in world.nodes.values():
         if node.on:
             node.drive.number = number
@@ -185,7 +185,9 @@ async def test_rolled_back_drive_never_passes() -> None:
     world.nodes["n1"].drive.rolled_back(99)
     world.power_on(world.nodes["n1"])
     await asyncio.sleep(20.0)
-    assert world.nodes["n1"].drive.forgot and not world.nodes["n1"].drive.rollback_checked
+    assert (
+        world.nodes["n1"].drive.rollback_detected and not world.nodes["n1"].drive.rollback_checked
+    )
 
 
 @in_virtual_time
@@ -197,7 +199,7 @@ async def test_watermarks_survive_cluster_power_off() -> None:
     for node in world.nodes.values():
         world.power_on(node)
     await asyncio.sleep(1.0)
-    assert world.nodes["n1"].drive.forgot
+    assert world.nodes["n1"].drive.rollback_detected
     assert all(n.drive.rollback_checked for n in world.nodes.values() if n.name != "n1")
 
 
@@ -222,11 +224,11 @@ async def test_late_peer_with_higher_watermark_exposes_rollback() -> None:
         world.nodes[name].drive.rolled_back(50)
         world.power_on(world.nodes[name])
     await asyncio.sleep(5.0)
-    assert world.nodes["n1"].drive.rollback_checked, "nobody who lives knows better"
+    assert world.nodes["n1"].drive.rollback_checked, "no online node has a higher watermark"
     await written(world, 300)  # above its previous watermark
     world.power_on(world.nodes["n3"])
     await asyncio.sleep(2.0)
-    assert world.nodes["n1"].drive.forgot and world.nodes["n2"].drive.forgot
+    assert world.nodes["n1"].drive.rollback_detected and world.nodes["n2"].drive.rollback_detected
     assert world.nodes["n3"].drive.rollback_checked
 
 
