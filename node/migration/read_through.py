@@ -155,7 +155,7 @@ class ReadThrough(ObjectStore):
 
         return await self._with_fetch(bucket, key, version, attempt, deadline, stream)
 
-    async def get(
+    def get(
         self,
         bucket: str,
         key: str,
@@ -166,7 +166,7 @@ class ReadThrough(ObjectStore):
         customer_key: bytes = b"",
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
-    ) -> ObjectReader:
+    ) -> Awaitable[ObjectReader]:
         attempt = partial(
             self.cases.reads.get,
             bucket,
@@ -190,7 +190,7 @@ class ReadThrough(ObjectStore):
                 reading.record = records.replace(reading.record, parts=parts)
             return reading.part(*resolve_range(reading.record, byte_range, part_number))
 
-        return await self._with_fetch(bucket, key, version, attempt, deadline, stream)
+        return self._with_fetch(bucket, key, version, attempt, deadline, stream)
 
     async def list_objects(
         self,

@@ -202,7 +202,7 @@ class ObjectStore:
             bucket, key, version=version, conditions=conditions, deadline=deadline
         )
 
-    async def get(
+    def get(
         self,
         bucket: str,
         key: str,
@@ -213,8 +213,8 @@ class ObjectStore:
         customer_key: bytes = b"",
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
-    ) -> ObjectReader:
-        return await self.cases.reads.get(
+    ) -> Awaitable[ObjectReader]:
+        return self.cases.reads.get(
             bucket,
             key,
             byte_range=byte_range,
