@@ -29,12 +29,12 @@ def test_no_request_causes_a_server_error(world: DevCluster) -> None:
             continue
         upload = asker.prepare()
         for case in query_cases(row, upload):
-            answer = asker.judge(case)
+            answer = asker.check(case)
             if destroys(row) and answer is not None and answer.status < 300:
                 upload = asker.prepare()
     asker.prepare()
     for case in odd_paths():
-        asker.judge(case)
-    assert not asker.wrong, "\n".join(asker.wrong[:20])
-    assert asker.asked > 8000
+        asker.check(case)
+    assert not asker.problems, "\n".join(asker.problems[:20])
+    assert asker.sent > 8000
     assert "Traceback" not in world.log(1) and '"unexpected' not in world.log(1)

@@ -239,15 +239,15 @@ def test_lists_page_by_page(world: DevCluster, bucket: str) -> None:
 
 
 def test_encryption(world: DevCluster, bucket: str) -> None:
-    encryption_scenario.tell(world.client(1), world.client(3), bucket)
+    encryption_scenario.run(world.client(1), world.client(3), bucket)
 
 
 def test_versions(world: DevCluster, bucket: str) -> None:
-    versioning_scenario.tell(world.client(2), world.client(4), bucket)
+    versioning_scenario.run(world.client(2), world.client(4), bucket)
 
 
 def test_object_lock(world: DevCluster) -> None:
-    object_lock_scenario.tell(world.client(1), world.client(3), "locked-bucket")
+    object_lock_scenario.run(world.client(1), world.client(3), "locked-bucket")
 
 
 def test_objects_expire(world: DevCluster, bucket: str) -> None:

@@ -25,7 +25,7 @@ from node.migration.job import Task
 from node.runtime.http import HttpResponse
 from tests.compat.tool import CLIENTS
 from tests.conformance.one_node import running
-from tests.contract.test_migration import Operator, Receiving, restless  # noqa: F401
+from tests.contract.test_migration import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
 
 pytestmark = pytest.mark.timeout(300)
 KEY, SECRET = "source-key", "source-secret"
@@ -87,10 +87,10 @@ def operator(rclone: Any) -> Iterator[Operator]:
             endpoint=url, region="us-east-1", access_key=KEY, secret=Secret(secret)
         )
 
-    Receiving.replication_targets = {
+    ClusterWithTargets.replication_targets = {
         "rclone": remote(rclone), "wrong": remote(rclone, "not-the-secret")
     }  # fmt: skip
-    with running(Receiving) as one:
+    with running(ClusterWithTargets) as one:
         yield Operator(one)
 
 

@@ -53,8 +53,8 @@ def test_boto3(world: DevCluster) -> None:
         (encryption_scenario, "boto-secrets"),
     ):
         here.create_bucket(Bucket=bucket)
-        story.tell(here, there, bucket)
-    object_lock_scenario.tell(here, there, "boto-locked")
+        story.run(here, there, bucket)
+    object_lock_scenario.run(here, there, "boto-locked")
     data = content(23 * MIB, 1)
     here.upload_fileobj(io.BytesIO(data), "boto-secrets", "large")
     back = io.BytesIO()

@@ -101,7 +101,7 @@ def test_list_buckets_pagination(node: OneNode) -> None:
 
 
 def test_expected_bucket_owner(node: OneNode) -> None:
-    name = {"Bucket": node.bucket_with_lists("public-read-write"), "ExpectedBucketOwner": "1" * 12}
+    name = {"Bucket": node.bucket_with_acls("public-read-write"), "ExpectedBucketOwner": "1" * 12}
     assert refused(node.nobody.list_objects, **name) == (403, "AccessDenied")
     assert refused(node.nobody.put_object, **name, Key="k", Body=b"x") == (403, "AccessDenied")
 

@@ -65,7 +65,7 @@ def test_copy_from_missing_source(node: OneNode, s3: Any, bucket: str) -> None:
 def test_cross_account_copy(node: OneNode) -> None:
     """The caller needs read access to the source object and write access to the destination bucket."""
     s3, other = node.owner, node.other
-    bucket, elsewhere = node.bucket_with_lists(), node.new_name()
+    bucket, elsewhere = node.bucket_with_acls(), node.new_name()
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     other.create_bucket(Bucket=elsewhere)
     denied = (403, "AccessDenied")
@@ -113,7 +113,7 @@ def test_website_redirect_is_not_copied(s3: Any, bucket: str) -> None:
 
 
 def test_copy_with_acl(node: OneNode) -> None:
-    s3, bucket = node.owner, node.bucket_with_lists()
+    s3, bucket = node.owner, node.bucket_with_acls()
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     s3.copy_object(Bucket=bucket, Key="copy", **source(bucket), ACL="public-read")
     assert node.other.get_object(Bucket=bucket, Key="copy")["Body"].read() == b"x"

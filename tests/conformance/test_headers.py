@@ -89,7 +89,7 @@ def test_create_bucket_headers(
 
 
 def test_acl_header_needs_no_content_length(node: OneNode) -> None:
-    bucket = node.bucket_with_lists()
+    bucket = node.bucket_with_acls()
     node.owner.put_object(Bucket=bucket, Key="k", Body=b"")
     for path in (f"/{bucket}?acl", f"/{bucket}/k?acl"):
         assert ask(node, path, b"", content_length=None, x_amz_acl="public-read") == OK
@@ -97,7 +97,7 @@ def test_acl_header_needs_no_content_length(node: OneNode) -> None:
 
 
 def test_unauthorized_put_gets_no_100_continue(node: OneNode) -> None:
-    bucket = node.bucket_with_lists()
+    bucket = node.bucket_with_acls()
 
     def first_status() -> str:
         with socket.create_connection(("127.0.0.1", node.server.port), timeout=30) as connection:

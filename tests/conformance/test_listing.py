@@ -189,7 +189,7 @@ def test_listing_matches_object_metadata(node: OneNode, versioned: bool) -> None
 
 @BOTH
 def test_listing_permissions(node: OneNode, version: str) -> None:
-    closed, open_to_all = node.bucket(), node.bucket_with_lists("public-read")
+    closed, open_to_all = node.bucket(), node.bucket_with_acls("public-read")
     assert shown(listing(node.nobody, version, open_to_all)) == ([], [])
     for client in (node.nobody, node.other):
         with pytest.raises(client.exceptions.ClientError, match="AccessDenied"):

@@ -103,7 +103,7 @@ def test_uploads_are_listed_by_key_and_start_time(s3: Any, bucket: str) -> None:
 
 
 def test_upload_listing_shows_initiator(node: OneNode, s3: Any) -> None:
-    bucket = node.bucket_with_lists("public-read-write")
+    bucket = node.bucket_with_acls("public-read-write")
     begun = [("a", Upload(s3, bucket, "a")), ("a", Upload(s3, bucket, "a"))]
     begun.append(("b", Upload(node.other, bucket, "b")))
     ids = {

@@ -85,7 +85,7 @@ def test_owner_of_cross_account_writes(
 
 
 def test_acls_cannot_be_disabled_while_they_grant_access(node: OneNode, s3: Any) -> None:
-    bucket = node.bucket_with_lists("public-read")
+    bucket = node.bucket_with_acls("public-read")
     rules = {"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}
     asked = {"Bucket": bucket, "OwnershipControls": rules}
     answer = refused(s3.put_bucket_ownership_controls, **asked)

@@ -55,7 +55,7 @@ def test_policy_allows_cross_account_listing(node: OneNode, s3: Any, version: st
 
 @pytest.mark.parametrize("version", ["list_objects", "list_objects_v2"])
 def test_policy_deny_overrides_acl(node: OneNode, s3: Any, version: str) -> None:
-    bucket = node.bucket_with_lists("authenticated-read")
+    bucket = node.bucket_with_acls("authenticated-read")
     call = getattr(node.other, version)
     call(Bucket=bucket)
     set_policy(s3, bucket, [deny(bucket, "s3:ListBucket")])
@@ -188,7 +188,7 @@ def test_cross_account_part_copy(node: OneNode, s3: Any) -> None:
 
 
 def test_acl_condition(node: OneNode, s3: Any) -> None:
-    bucket = node.bucket_with_lists()
+    bucket = node.bucket_with_acls()
     both = ("s3:PutObject", "s3:PutObjectAcl")
     public = {"StringLike": {"s3:x-amz-acl": "public*"}}
     set_policy(s3, bucket, [allow(bucket, *both), deny(bucket, "s3:PutObject", Condition=public)])
@@ -201,7 +201,7 @@ def test_acl_condition(node: OneNode, s3: Any) -> None:
 @pytest.mark.parametrize("there", [False, True])
 def test_put_with_acl_requires_put_object_acl(node: OneNode, s3: Any, there: bool) -> None:
     """This holds even if the key is new and the writer may list the bucket."""
-    bucket = node.bucket_with_lists()
+    bucket = node.bucket_with_acls()
     set_policy(s3, bucket, [allow(bucket, "s3:PutObject", "s3:ListBucket")])
     put = {"Bucket": bucket, "Key": "k", "Body": b""}
     if there:
@@ -210,7 +210,7 @@ def test_put_with_acl_requires_put_object_acl(node: OneNode, s3: Any, there: boo
 
 
 def test_grant_condition(node: OneNode, s3: Any) -> None:
-    bucket, free = node.bucket_with_lists(), node.bucket_with_lists()
+    bucket, free = node.bucket_with_acls(), node.bucket_with_acls()
     mine, other = (client.list_buckets()["Owner"]["ID"] for client in (s3, node.other))
     both = ("s3:PutObject", "s3:PutObjectAcl")
     condition = {"StringEquals": {"s3:x-amz-grant-full-control": f"id={mine}"}}

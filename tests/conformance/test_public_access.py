@@ -26,7 +26,7 @@ def is_public(s3: Any, bucket: str) -> bool:
     ("acl", "public"), [("private", False), ("public-read", True), ("authenticated-read", True)]
 )
 def test_acls_make_a_bucket_public(node: OneNode, s3: Any, acl: str, public: bool) -> None:
-    assert is_public(s3, node.bucket_with_lists(acl)) == public
+    assert is_public(s3, node.bucket_with_acls(acl)) == public
 
 
 def test_policies_make_a_bucket_public(node: OneNode, s3: Any, bucket: str) -> None:
@@ -66,7 +66,7 @@ def test_public_access_block_round_trip(s3: Any, bucket: str) -> None:
 
 @pytest.mark.parametrize("acl", ["public-read", "public-read-write", "authenticated-read"])
 def test_public_acls_are_blocked(node: OneNode, s3: Any, acl: str) -> None:
-    bucket = node.bucket_with_lists()
+    bucket = node.bucket_with_acls()
     block(s3, bucket, "BlockPublicAcls")
     assert refused(s3.put_bucket_acl, Bucket=bucket, ACL=acl) == DENIED
     put = {"Bucket": bucket, "Key": "k", "Body": b""}
@@ -92,7 +92,7 @@ def test_public_buckets_are_restricted(node: OneNode, s3: Any) -> None:
 
 
 def test_public_acls_are_ignored(node: OneNode, s3: Any) -> None:
-    bucket = node.bucket_with_lists("public-read")
+    bucket = node.bucket_with_acls("public-read")
     s3.put_object(Bucket=bucket, Key="k", Body=b"content", ACL="public-read")
     node.other.list_objects(Bucket=bucket)
     assert node.other.get_object(Bucket=bucket, Key="k")["Body"].read() == b"content"

@@ -235,7 +235,7 @@ def test_concurrent_puts_and_version_deletes(s3: Any, versioned: str) -> None:
 # ---- access control lists ----------------------------------------------------------------------------
 @pytest.mark.parametrize("by_id", [True, False])
 def test_each_version_has_its_own_acl(node: OneNode, s3: Any, by_id: bool) -> None:
-    bucket = node.bucket_with_lists()
+    bucket = node.bucket_with_acls()
     set_versioning(s3, bucket, "Enabled")
     versions = written(s3, bucket, "k", 3)
     version = versions[1 if by_id else -1][0]

@@ -15,7 +15,7 @@ def customer(key: bytes, prefix: str = "") -> dict[str, Any]:
     return {f"{prefix}SSECustomerAlgorithm": "AES256", f"{prefix}SSECustomerKey": key}
 
 
-def tell(s3: Any, other: Any, bucket: str) -> None:
+def run(s3: Any, other: Any, bucket: str) -> None:
     """Runs the scenario. `other` is a second client, preferably of another node."""
     for size in (0, 1, 1000, len(DATA)):
         at = {"Bucket": bucket, "Key": f"s3-{size}"}

@@ -8,7 +8,7 @@ from typing import Any
 from tests.contract.versioning_scenario import refused
 
 
-def tell(s3: Any, other: Any, bucket: str) -> None:
+def run(s3: Any, other: Any, bucket: str) -> None:
     """Runs the scenario. `other` is a second client, preferably of another node."""
 
     def is_refused(call: Any, **arguments: Any) -> tuple[str, int]:

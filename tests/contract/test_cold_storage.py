@@ -12,7 +12,7 @@ import pytest
 from node.config.options import RemoteTargetConfig, Secret
 from node.limits import MIB
 from tests.conformance.one_node import OneNode, refused, running
-from tests.contract.test_migration import Receiving
+from tests.contract.test_migration import ClusterWithTargets
 
 DATA = bytes(range(256)) * (20 * MIB // 1024)  # 5 MiB
 RULE = {
@@ -23,7 +23,7 @@ RULE = {
 }
 
 
-class Archiving(Receiving):
+class ClusterWithColdStorage(ClusterWithTargets):
     day_s = 1.0
     storage_classes = {"COLD": "old/archive"}
 
@@ -33,19 +33,19 @@ def node() -> Iterator[OneNode]:
     with running() as old:
         access_key, secret = old.keys["owner"]
         old.owner.create_bucket(Bucket="archive")
-        Receiving.replication_targets = {
+        ClusterWithTargets.replication_targets = {
             "old": RemoteTargetConfig(
                 endpoint=old.url, region="us-east-1", access_key=access_key, secret=Secret(secret)
             )
         }
-        with running(Archiving) as one:
+        with running(ClusterWithColdStorage) as one:
             services: Any = one.server.app.services
             object.__setattr__(services, "storage_classes", frozenset({"COLD"}))
             yield one
 
 
 @pytest.fixture(autouse=True, scope="module")
-def restless() -> Iterator[None]:
+def no_lifecycle_delay() -> Iterator[None]:
     with mock.patch("node.object_jobs.lifecycle.LIFECYCLE_INTERVAL_S", 0.0):
         yield
 

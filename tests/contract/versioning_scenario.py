@@ -17,7 +17,7 @@ def refused(call: Any, **arguments: Any) -> tuple[str, int, dict[str, str]]:
     return answer["Error"]["Code"], told["HTTPStatusCode"], told["HTTPHeaders"]
 
 
-def tell(s3: Any, other: Any, bucket: str) -> None:
+def run(s3: Any, other: Any, bucket: str) -> None:
     """Runs the scenario. `other` is a second client, preferably of another node."""
     at = {"Bucket": bucket, "Key": "a/ö +.txt"}
     s3.put_object(**at, Body=b"before")

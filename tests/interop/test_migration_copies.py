@@ -23,7 +23,7 @@ from node.model.replication import Replica, replica_annotations
 from node.runtime.http import HttpResponse
 from node.shards.bodies import BytesBody
 from tests.conformance.one_node import running
-from tests.contract.test_migration import Operator, Receiving, restless  # noqa: F401
+from tests.contract.test_migration import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
 from tests.interop import comparer
 from tests.interop.source_data import MIB, SSE_KMS, SSE_S3, put_parts, set_versioning
 from tests.servers.minio import KMS_KEY, PASSWORD, USER, Minio
@@ -32,7 +32,7 @@ from tests.servers.process import Servers
 pytestmark = pytest.mark.timeout(600)
 
 
-class Relaying(Receiving):
+class Relaying(ClusterWithTargets):
     """A cluster that lets a test edit the source's responses."""
 
     edit: Callable[[str, HttpResponse], HttpResponse] | None = None

@@ -30,18 +30,18 @@ async def with_ann(world: MinioAdminServer, **wanted: str) -> None:
 # ---- users, groups, policies ---------------------------------------------------------------------------
 async def test_a_user_from_his_secret_to_his_end() -> None:
     world = MinioAdminServer()
-    assert await world.told("GET", "list-users") == {}
+    assert await world.request_json("GET", "list-users") == {}
     await with_ann(world, policy="consoleAdmin")
     user = (await world.ask("GET", "user-info", accessKey="ann")).json()
     assert (user["policyName"], user["status"], user["memberOf"]) == ("consoleAdmin", "enabled", [])
-    assert list(await world.told("GET", "list-users", who=ANN)) == ["ann"]  # he may all
+    assert list(await world.request_json("GET", "list-users", who=ANN)) == ["ann"]  # he may all
     new = ("ann", "another-secret")
     body = {"secretKey": new[1], "status": "enabled"}
     assert (
         await world.ask("PUT", "add-user", body, sealed=True, accessKey="ann")
     ).status_code == 200
     assert code_of(await world.ask("GET", "list-users", who=ANN))[1] == "SignatureDoesNotMatch"
-    assert list(await world.told("GET", "list-users", who=new)) == ["ann"]
+    assert list(await world.request_json("GET", "list-users", who=new)) == ["ann"]
     answer = await world.ask("PUT", "set-user-status", accessKey="ann", status="disabled")
     assert answer.status_code == 200
     assert code_of(await world.ask("GET", "list-users", who=new))[1] == "InvalidAccessKeyId"
@@ -57,7 +57,7 @@ async def test_groups_come_with_their_first_members_and_go_without_the_last() ->
     for _ in range(2):
         assert (await world.ask("PUT", "update-group-members", members)).status_code == 200
     assert (await world.ask("GET", "groups")).json() == ["press"]
-    attached = await world.told(
+    attached = await world.request_json(
         "POST",
         "idp/builtin/policy/attach",
         {"policies": ["readwrite"], "group": "press"},
@@ -86,14 +86,14 @@ async def test_terraforms_provider_finds_its_words() -> None:
     gone = await world.ask("GET", "group", group="press")
     assert "group does not exist" in gone.json()["Message"]
     empty = {"Version": "", "Statement": None}
-    made = await world.told(
+    made = await world.request_json(
         "PUT", "add-service-account", {"targetUser": "ann", "policy": empty}, sealed=True
     )
     key = made["credentials"]["accessKey"]
     change = {"newStatus": "off", "newPolicy": empty}
     changed = await world.ask("POST", "update-service-account", change, sealed=True, accessKey=key)
     assert changed.status_code == 204, changed.text
-    found = await world.told("GET", "info-service-account", accessKey=key)
+    found = await world.request_json("GET", "info-service-account", accessKey=key)
     assert (found["impliedPolicy"], found["accountStatus"]) == (True, "off")
 
 
@@ -123,12 +123,12 @@ async def test_policies_are_taken_in_their_language_and_kept_as_they_came() -> N
     assert code_of(again) == (400, "XMinioAdminPolicyChangeAlreadyApplied")
     in_use = await world.ask("DELETE", "remove-canned-policy", name="docs")
     assert code_of(in_use) == (400, "XMinioIAMPolicyInUse")
-    found = await world.told("GET", "idp/builtin/policy-entities", policy=["docs"])
+    found = await world.request_json("GET", "idp/builtin/policy-entities", policy=["docs"])
     assert found["policyMappings"] == [{"policy": "docs", "users": ["ann"], "groups": []}]
-    assert (await world.told("GET", "idp/builtin/policy-entities"))["userMappings"] == [
+    assert (await world.request_json("GET", "idp/builtin/policy-entities"))["userMappings"] == [
         {"user": "ann", "policies": ["docs", "readonly"], "memberOfMappings": []}
     ]
-    detached = await world.told(
+    detached = await world.request_json(
         "POST", "idp/builtin/policy/detach", {"policies": ["docs"], "user": "ann"}, sealed=True
     )
     assert detached["policiesDetached"] == ["docs"]
@@ -142,20 +142,20 @@ async def test_an_access_key_of_a_user() -> None:
     world = MinioAdminServer()
     await with_ann(world, policy="consoleAdmin")
     wanted = {"policy": READ, "accessKey": "LESS", "secretKey": "less-secret", "name": "backup"}
-    made = await world.told("PUT", "add-service-account", wanted, sealed=True, who=ANN)
+    made = await world.request_json("PUT", "add-service-account", wanted, sealed=True, who=ANN)
     assert made["credentials"]["secretKey"] == "less-secret"
     less = ("LESS", "less-secret")
     assert code_of(await world.ask("GET", "list-users", who=less)) == (403, "AccessDenied")
-    facts = await world.told("GET", "info-service-account", accessKey="LESS")
+    facts = await world.request_json("GET", "info-service-account", accessKey="LESS")
     assert (facts["parentUser"], facts["impliedPolicy"], facts["name"]) == ("ann", False, "backup")
     assert json.loads(facts["policy"]) == READ
     change = {"newPolicy": None, "newStatus": "off", "newDescription": "nightly"}
     path = "update-service-account"
     answer = await world.ask("POST", path, change, sealed=True, accessKey="LESS")
     assert (answer.status_code, answer.content) == (204, b"")
-    [listed] = (await world.told("GET", "list-service-accounts", user="ann"))["accounts"]
+    [listed] = (await world.request_json("GET", "list-service-accounts", user="ann"))["accounts"]
     assert (listed["accountStatus"], listed["description"]) == ("off", "nightly")
-    bulk = await world.told("GET", "list-access-keys-bulk", all="true", listType="all")
+    bulk = await world.request_json("GET", "list-access-keys-bulk", all="true", listType="all")
     assert [key["accessKey"] for key in bulk["ann"]["serviceAccounts"]] == ["LESS"]
     assert (
         await world.ask("DELETE", "delete-service-account", accessKey="LESS")
@@ -213,7 +213,7 @@ async def test_all_identities_go_in_and_out() -> None:
     assert archive.headers["content-type"] == "application/octet-stream"
     other = MinioAdminServer()
     assert (await other.ask("PUT", "import-iam", archive.content)).status_code == 200
-    assert (await other.told("GET", "list-users")).keys() == {"carla", "dora"}
+    assert (await other.request_json("GET", "list-users")).keys() == {"carla", "dora"}
     lossy = identities() | {"stsuser_mappings": {"uid=eva": {"policy": "readwrite"}}}
     refused = await world.ask("PUT", "import-iam", iam_archive(lossy))
     assert code_of(refused) == (409, "ImportRefused") and "uid=eva" in refused.text
