@@ -4,10 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from tests.conformance.one_node import OneNode, running
+from tests.fakes.s3_server import S3TestServer
+
+
+@pytest.fixture(scope="module", autouse=True)
+def unthrottled_iam() -> Iterator[None]:
+    """Removes the minimum interval between reads of the IAM directory, which delays every IAM change."""
+    with mock.patch("node.limits.IDENTITY_READ_MIN_INTERVAL_S", 0.0):
+        yield
 
 
 @pytest.fixture(scope="module")
@@ -19,6 +28,17 @@ def node() -> Iterator[OneNode]:
 @pytest.fixture(scope="module")
 def s3(node: OneNode) -> Any:
     return node.owner
+
+
+@pytest.fixture(scope="module")
+def world(node: OneNode) -> S3TestServer:
+    return node.server
+
+
+@pytest.fixture
+def keys(node: OneNode) -> tuple[str, str]:
+    """The access key and secret of a new account."""
+    return node.server.create_account(node.new_name())[1]
 
 
 @pytest.fixture

@@ -7,14 +7,12 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-import pytest
 from botocore import UNSIGNED
-from botocore.exceptions import ClientError
 
 from iam import directory, policies
 from iam.model import Directory
 from tests.fakes.in_process_cluster import InProcessCluster
-from tests.fakes.s3_server import S3TestServer, client_of, listening
+from tests.fakes.s3_server import S3TestServer, client_of, error_of, listening
 
 MASTER_KEY = "main"  # the master key for SSE-KMS
 
@@ -28,19 +26,12 @@ class OneNode:
         self.url = server.url
         self._numbers = itertools.count(1)
         self._filled: dict[tuple[str, ...], str] = {}
-        self.account_ids: dict[str, str] = {}
-        self.keys = {name: self._account(name) for name in ("owner", "other")}
+        accounts = {name: server.create_account(name) for name in ("owner", "other")}
+        self.account_ids = {name: account_id for name, (account_id, _) in accounts.items()}
+        self.keys = {name: key for name, (_, key) in accounts.items()}
         self.owner: Any = self.client("owner")
         self.other: Any = self.client("other")
-        self.nobody: Any = client_of(server, signature_version=UNSIGNED)
-
-    def _account(self, name: str) -> tuple[str, str]:
-        """Creates an account and returns its access key and secret."""
-        making = self.server.identity.changes.create_account(name, deadline=self.server.deadline())
-        account = self.server.in_loop(making)
-        self.account_ids[name] = account.id
-        (key,) = account.access_keys
-        return key.id, key.secret
+        self.anonymous: Any = client_of(server, signature_version=UNSIGNED)
 
     def user(self, account: str) -> Any:
         """Creates an administrator user in the account and returns its client."""
@@ -72,7 +63,7 @@ class OneNode:
             self.owner.put_object(Bucket=name, Key=key, Body=key.encode())
         return name
 
-    def bucket_with_lists(self, acl: str = "private", **settings: Any) -> str:
+    def bucket_with_acls(self, acl: str = "private", **settings: Any) -> str:
         """Creates a bucket with ACLs enabled."""
         return self.bucket(ACL=acl, ObjectOwnership="ObjectWriter", **settings)
 
@@ -85,10 +76,7 @@ class OneNode:
 
 def refused(call: Callable[..., Any], **arguments: Any) -> tuple[int, str]:
     """Returns the status and error code of a call that must fail."""
-    with pytest.raises(ClientError) as caught:
-        call(**arguments)
-    answer = caught.value.response
-    return answer["ResponseMetadata"]["HTTPStatusCode"], answer["Error"]["Code"]
+    return error_of(call, **arguments)[::-1]
 
 
 @contextmanager

@@ -6,22 +6,22 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-import httpx
 import pytest
 from botocore.exceptions import ClientError
 
 from iam.signer import presign
 from tests.conformance.one_node import OneNode, refused
+from tests.fakes.s3_server import HTTP
 
 Json = dict[str, Any]
 
 DENIED = (403, "AccessDenied")
 GROUPS = "http://acs.amazonaws.com/groups/global/"
-EVERYBODY, SIGNED_IN = f"{GROUPS}AllUsers", f"{GROUPS}AuthenticatedUsers"
+ALL_USERS, SIGNED_IN = f"{GROUPS}AllUsers", f"{GROUPS}AuthenticatedUsers"
 CANNED = {
     "private": set(),
-    "public-read": {("READ", EVERYBODY)},
-    "public-read-write": {("READ", EVERYBODY), ("WRITE", EVERYBODY)},
+    "public-read": {("READ", ALL_USERS)},
+    "public-read-write": {("READ", ALL_USERS), ("WRITE", ALL_USERS)},
     "authenticated-read": {("READ", SIGNED_IN)},
 }
 PERMISSIONS = ["READ", "WRITE", "READ_ACP", "WRITE_ACP", "FULL_CONTROL"]
@@ -34,9 +34,9 @@ def ids(node: OneNode) -> dict[str, str]:
     return {name: client.list_buckets()["Owner"]["ID"] for name, client in clients.items()}
 
 
-def granted(answer: Json) -> set[tuple[str, str]]:
+def granted(response: Json) -> set[tuple[str, str]]:
     """Returns the grants as (permission, display name or URI)."""
-    found = [(g["Permission"], g["Grantee"]) for g in answer["Grants"]]
+    found = [(g["Permission"], g["Grantee"]) for g in response["Grants"]]
     assert all(("URI" in who) is (who["Type"] == "Group") for _, who in found)
     return {(permission, who.get("URI") or who["DisplayName"]) for permission, who in found}
 
@@ -53,7 +53,7 @@ def allowed(call: Callable[..., Any], **arguments: Any) -> bool:
 @pytest.mark.parametrize("canned", CANNED)
 def test_canned_acls(node: OneNode, canned: str) -> None:
     s3, mine = node.owner, {("FULL_CONTROL", "owner")}
-    bucket = node.bucket_with_lists(canned)
+    bucket = node.bucket_with_acls(canned)
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, ACL=canned)
     for _ in range(2):
@@ -70,7 +70,7 @@ def test_canned_acls(node: OneNode, canned: str) -> None:
 
 
 def test_bucket_owner_canned_acls(node: OneNode) -> None:
-    name = {"Bucket": node.bucket_with_lists("public-read-write"), "Key": "k"}
+    name = {"Bucket": node.bucket_with_acls("public-read-write"), "Key": "k"}
     for canned, permission in (
         ("bucket-owner-read", "READ"),
         ("bucket-owner-full-control", "FULL_CONTROL"),
@@ -82,7 +82,7 @@ def test_bucket_owner_canned_acls(node: OneNode) -> None:
 
 @pytest.mark.parametrize("permission", PERMISSIONS)
 def test_object_grants(node: OneNode, ids: dict[str, str], permission: str) -> None:
-    s3, name = node.owner, {"Bucket": node.bucket_with_lists(), "Key": "k"}
+    s3, name = node.owner, {"Bucket": node.bucket_with_acls(), "Key": "k"}
     s3.put_object(**name, ContentType="a/b")
     before = s3.head_object(**name)
     found = s3.get_object_acl(**name)
@@ -102,7 +102,7 @@ def test_object_grants(node: OneNode, ids: dict[str, str], permission: str) -> N
 
 @pytest.mark.parametrize("permission", PERMISSIONS)
 def test_bucket_grants(node: OneNode, ids: dict[str, str], permission: str) -> None:
-    s3, other, name = node.owner, node.other, {"Bucket": node.bucket_with_lists()}
+    s3, other, name = node.owner, node.other, {"Bucket": node.bucket_with_acls()}
     found = s3.get_bucket_acl(**name)
     to_other = {"Grantee": {"Type": "CanonicalUser", "ID": ids["other"]}, "Permission": permission}
     policy = {"Owner": found["Owner"], "Grants": [*found["Grants"], to_other]}
@@ -139,20 +139,20 @@ def test_grant_headers(node: OneNode, ids: dict[str, str]) -> None:
 
 
 def test_group_empty_and_unknown_grantees(node: OneNode, ids: dict[str, str]) -> None:
-    s3, name = node.owner, {"Bucket": node.bucket_with_lists()}
+    s3, name = node.owner, {"Bucket": node.bucket_with_acls()}
     owner = s3.get_bucket_acl(**name)["Owner"]
     for who, code in (
-        ({"Type": "CanonicalUser", "ID": "_nobody"}, "InvalidArgument"),
+        ({"Type": "CanonicalUser", "ID": "_unknown"}, "InvalidArgument"),
         (
-            {"Type": "AmazonCustomerByEmail", "EmailAddress": "nobody@example.invalid"},
+            {"Type": "AmazonCustomerByEmail", "EmailAddress": "unknown@example.invalid"},
             "UnresolvableGrantByEmailAddress",
         ),
     ):
         policy = {"Owner": owner, "Grants": [{"Grantee": who, "Permission": "FULL_CONTROL"}]}
         assert refused(s3.put_bucket_acl, **name, AccessControlPolicy=policy) == (400, code)
-    to_all = {"Grantee": {"Type": "Group", "URI": EVERYBODY}, "Permission": "READ"}
+    to_all = {"Grantee": {"Type": "Group", "URI": ALL_USERS}, "Permission": "READ"}
     s3.put_bucket_acl(**name, AccessControlPolicy={"Owner": owner, "Grants": [to_all]})
-    assert granted(s3.get_bucket_acl(**name)) == {("READ", EVERYBODY)}
+    assert granted(s3.get_bucket_acl(**name)) == {("READ", ALL_USERS)}
     s3.put_bucket_acl(**name, AccessControlPolicy={"Owner": owner, "Grants": []})
     assert s3.get_bucket_acl(**name)["Grants"] == []
     s3.put_bucket_acl(**name, ACL="private")  # the owner can always change the ACL
@@ -164,7 +164,7 @@ def test_acls_control_access_of_other_accounts(
     node: OneNode, of_bucket: str, of_object: str
 ) -> None:
     """The bucket's ACL controls writes, and the object's ACL controls reads."""
-    other, name = node.other, {"Bucket": node.bucket_with_lists(of_bucket)}
+    other, name = node.other, {"Bucket": node.bucket_with_acls(of_bucket)}
     node.owner.put_object(**name, Key="listed", Body=b"1", ACL=of_object)
     node.owner.put_object(**name, Key="plain", Body=b"2")
     assert allowed(other.get_object, **name, Key="listed") is (of_object != "private")
@@ -177,26 +177,26 @@ def test_acls_control_access_of_other_accounts(
 
 
 def test_acls_control_anonymous_access(node: OneNode) -> None:
-    s3, nobody = node.owner, node.nobody
+    s3, anonymous = node.owner, node.anonymous
     for of_bucket, of_object in (("private", "public-read"), ("public-read", "private")):
-        name = {"Bucket": node.bucket_with_lists(of_bucket), "Key": "k"}
+        name = {"Bucket": node.bucket_with_acls(of_bucket), "Key": "k"}
         s3.put_object(**name, ACL=of_object)
-        assert allowed(nobody.get_object, **name) is (of_object != "private")
+        assert allowed(anonymous.get_object, **name) is (of_object != "private")
         assert allowed(s3.get_object, **name)
-        assert refused(nobody.put_object, **name, Body=b"x") == DENIED
+        assert refused(anonymous.put_object, **name, Body=b"x") == DENIED
     s3.delete_object(**name)
-    for client in (nobody, s3):
+    for client in (anonymous, s3):
         assert refused(client.get_object, **name) == (404, "NoSuchKey")
     s3.delete_bucket(Bucket=name["Bucket"])
-    for client in (nobody, s3):
+    for client in (anonymous, s3):
         assert refused(client.get_object, **name) == (404, "NoSuchBucket")
         assert refused(client.delete_object, **name) == (404, "NoSuchBucket")
-    nobody.put_object(Bucket=node.bucket_with_lists("public-read-write"), Key="k", Body=b"x")
+    anonymous.put_object(Bucket=node.bucket_with_acls("public-read-write"), Key="k", Body=b"x")
 
 
 def test_presigned_url_expiry(node: OneNode) -> None:
     """An expired URL is denied even for a public object."""
-    name = {"Bucket": node.bucket_with_lists("public-read-write"), "Key": "k"}
+    name = {"Bucket": node.bucket_with_acls("public-read-write"), "Key": "k"}
     node.owner.put_object(**name, Body=b"x", ACL="public-read")
     host = node.url.removeprefix("http://")
     path = f"/{name['Bucket']}/k"
@@ -207,7 +207,7 @@ def test_presigned_url_expiry(node: OneNode) -> None:
         link = presign(method, host, path, (), key, secret, "us-east-1", made_s, 600)
         for old, new in changed.items():
             link = link.replace(f"{old}=600", f"{old}={new}")
-        return httpx.request(method, f"http://{host}{link}").status_code
+        return HTTP.request(method, f"http://{host}{link}").status_code
 
     for method in ("GET", "PUT"):
         assert status(method) == 200
@@ -219,14 +219,14 @@ def test_presigned_url_expiry(node: OneNode) -> None:
 def test_presigned_url_with_acl(node: OneNode) -> None:
     s3, name = node.client("owner", signature_version="s3v4"), {"Bucket": node.bucket(), "Key": "k"}
     link = s3.generate_presigned_url("put_object", {**name, "ACL": "private"})
-    assert httpx.put(link, content=b"x", headers={"x-amz-acl": "private"}).status_code == 200
+    assert HTTP.put(link, content=b"x", headers={"x-amz-acl": "private"}).status_code == 200
     link = s3.generate_presigned_url("get_object", name)
-    assert httpx.get(link).content == b"x"
-    assert httpx.options(link).status_code == 400  # a preflight request needs an Origin
+    assert HTTP.get(link).content == b"x"
+    assert HTTP.options(link).status_code == 400  # a preflight request needs an Origin
 
 
 def test_changing_acl_creates_no_version(node: OneNode) -> None:
-    s3, name = node.owner, {"Bucket": node.bucket_with_lists()}
+    s3, name = node.owner, {"Bucket": node.bucket_with_acls()}
     on = {"Status": "Enabled"}
     s3.put_bucket_versioning(**name, VersioningConfiguration=on)
     s3.put_object(**name, Key="k")
@@ -237,7 +237,7 @@ def test_changing_acl_creates_no_version(node: OneNode) -> None:
 
 
 def test_concurrent_acl_updates_succeed(node: OneNode) -> None:
-    bucket = node.bucket_with_lists()
+    bucket = node.bucket_with_acls()
     with ThreadPoolExecutor(25) as pool:
         changes = [
             pool.submit(node.owner.put_bucket_acl, Bucket=bucket, ACL="public-read")

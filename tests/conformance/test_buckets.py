@@ -39,8 +39,8 @@ def test_invalid_bucket_names(node: OneNode, name: str) -> None:
 def test_put_without_bucket_name_is_rejected(node: OneNode) -> None:
     connection = http.client.HTTPConnection("127.0.0.1", node.server.port, timeout=10)
     connection.request("PUT", "/")
-    answer = connection.getresponse()
-    assert (answer.status, b"MethodNotAllowed" in answer.read()) == (405, True)
+    response = connection.getresponse()
+    assert (response.status, b"MethodNotAllowed" in response.read()) == (405, True)
     connection.close()
 
 
@@ -102,8 +102,8 @@ def test_list_buckets_pagination(node: OneNode) -> None:
 
 def test_expected_bucket_owner(node: OneNode) -> None:
     name = {"Bucket": node.bucket_with_acls("public-read-write"), "ExpectedBucketOwner": "1" * 12}
-    assert refused(node.nobody.list_objects, **name) == (403, "AccessDenied")
-    assert refused(node.nobody.put_object, **name, Key="k", Body=b"x") == (403, "AccessDenied")
+    assert refused(node.anonymous.list_objects, **name) == (403, "AccessDenied")
+    assert refused(node.anonymous.put_object, **name, Key="k", Body=b"x") == (403, "AccessDenied")
 
 
 def test_expected_source_bucket_owner(node: OneNode, s3: Any) -> None:
@@ -115,6 +115,6 @@ def test_expected_source_bucket_owner(node: OneNode, s3: Any) -> None:
         "UploadId": s3.create_multipart_upload(**name, Key="copy")["UploadId"],
     }
     for call, arguments in ((s3.copy_object, copy), (s3.upload_part_copy, part)):
-        said = {**arguments, "ExpectedSourceBucketOwner": node.account_ids["other"]}
-        assert refused(call, **said) == (403, "AccessDenied")
-        call(**{**said, "ExpectedSourceBucketOwner": node.account_ids["owner"]})
+        params = {**arguments, "ExpectedSourceBucketOwner": node.account_ids["other"]}
+        assert refused(call, **params) == (403, "AccessDenied")
+        call(**{**params, "ExpectedSourceBucketOwner": node.account_ids["owner"]})

@@ -4,54 +4,48 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import zlib
 from typing import Any
 
 import pytest
-import xxhash
-from awscrt import checksums as crt
 
 from tests.conformance.one_node import OneNode, refused
 from tests.conformance.uploads import MIB, PART, Json, Upload, in_parts, noise
+from tests.fakes.checksums import checksum
 
 ALL = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"]
-SUMS = {
-    "CRC32": lambda data: zlib.crc32(data).to_bytes(4, "big"),
-    "CRC32C": lambda data: crt.crc32c(data).to_bytes(4, "big"),
-    "CRC64NVME": lambda data: crt.crc64nvme(data).to_bytes(8, "big"),
-    "SHA1": lambda data: hashlib.sha1(data).digest(),
-    "SHA256": lambda data: hashlib.sha256(data).digest(),
-    "SHA512": lambda data: hashlib.sha512(data).digest(),
-    "MD5": lambda data: hashlib.md5(data).digest(),
-    "XXHASH3": xxhash.xxh3_64_digest,
-    "XXHASH64": xxhash.xxh64_digest,
-    "XXHASH128": xxhash.xxh3_128_digest,
-}
+SUMS = (
+    "CRC32",
+    "CRC32C",
+    "CRC64NVME",
+    "SHA1",
+    "SHA256",
+    "SHA512",
+    "MD5",
+    "XXHASH3",
+    "XXHASH64",
+    "XXHASH128",
+)
 WHOLE = "FULL_OBJECT"
-
-
-def summed(algorithm: str, data: bytes) -> str:
-    return base64.b64encode(SUMS[algorithm](data)).decode()
 
 
 @pytest.mark.parametrize("algorithm", SUMS)
 def test_put_object_checksums(s3: Any, bucket: str, algorithm: str) -> None:
-    data, told = noise(1024), f"Checksum{algorithm}"
-    right, name = summed(algorithm, data), {"Bucket": bucket, "Key": "k", "Body": data}
+    data, expected = noise(1024), f"Checksum{algorithm}"
+    right, name = checksum(algorithm, data), {"Bucket": bucket, "Key": "k", "Body": data}
     name["ChecksumAlgorithm"] = algorithm
-    assert s3.put_object(**name, **{told: right})[told] == right
+    assert s3.put_object(**name, **{expected: right})[expected] == right
     at = {"Bucket": bucket, "Key": "k"}
-    assert told not in s3.head_object(**at)
-    assert s3.head_object(**at, ChecksumMode="ENABLED")[told] == right
+    assert expected not in s3.head_object(**at)
+    assert s3.head_object(**at, ChecksumMode="ENABLED")[expected] == right
     found = s3.get_object_attributes(**at, ObjectAttributes=["Checksum"])["Checksum"]
-    assert found == {told: right, "ChecksumType": "FULL_OBJECT"}
+    assert found == {expected: right, "ChecksumType": "FULL_OBJECT"}
     (listed,) = s3.list_objects_v2(Bucket=bucket)["Contents"]
     assert (listed["ChecksumAlgorithm"], listed["ChecksumType"]) == ([algorithm], "FULL_OBJECT")
-    wrong = summed(algorithm, b"other")
-    assert refused(s3.put_object, **name, **{told: wrong}) == (400, "BadDigest")
+    wrong = checksum(algorithm, b"other")
+    assert refused(s3.put_object, **name, **{expected: wrong}) == (400, "BadDigest")
     other = name | {"ChecksumAlgorithm": "SHA1" if algorithm != "SHA1" else "SHA256"}
-    assert refused(s3.put_object, **other, **{told: right}) == (400, "BadDigest")
-    assert refused(s3.put_object, **name, **{told: "bad"})[0] == 400
+    assert refused(s3.put_object, **other, **{expected: right}) == (400, "BadDigest")
+    assert refused(s3.put_object, **name, **{expected: "bad"})[0] == 400
 
 
 @pytest.mark.parametrize(
@@ -65,38 +59,38 @@ def test_put_object_checksums(s3: Any, bucket: str, algorithm: str) -> None:
     ],
 )
 def test_multipart_checksums(s3: Any, bucket: str, algorithm: str, kind: str) -> None:
-    told, name = f"Checksum{algorithm}", {"Bucket": bucket, "Key": "k"}
+    expected, name = f"Checksum{algorithm}", {"Bucket": bucket, "Key": "k"}
     parts = [noise(PART, 1), noise(PART, 2), noise(MIB, 3)]
     upload = Upload(s3, bucket, ChecksumAlgorithm=algorithm, ChecksumType=kind)
     assert upload.begun["ChecksumAlgorithm"] == algorithm
-    sums = [summed(algorithm, data) for data in parts]
+    sums = [checksum(algorithm, data) for data in parts]
     for number, data in enumerate(parts, 1):
-        said = {"ChecksumAlgorithm": algorithm, told: sums[number - 1]}
-        assert upload.send(number, data, **said)[told] == sums[number - 1]
-    whole = summed(algorithm, b"".join(parts))
+        params = {"ChecksumAlgorithm": algorithm, expected: sums[number - 1]}
+        assert upload.send(number, data, **params)[expected] == sums[number - 1]
+    whole = checksum(algorithm, b"".join(parts))
     if kind == "COMPOSITE":
-        whole = summed(algorithm, b"".join(base64.b64decode(one) for one in sums)) + "-3"
-    wrong = summed(algorithm, b"other") + whole[len(sums[0]) :]
-    assert refused(upload.complete, **{told: wrong, "ChecksumType": kind}) == (400, "BadDigest")
-    assert refused(upload.complete, **{told: "bad", "ChecksumType": kind})[0] == 400
-    done = [upload.complete(**{told: whole, "ChecksumType": kind}) for _ in range(2)]
-    assert [(one["ETag"], one[told], one["ChecksumType"]) for one in done] == [
+        whole = checksum(algorithm, b"".join(base64.b64decode(one) for one in sums)) + "-3"
+    wrong = checksum(algorithm, b"other") + whole[len(sums[0]) :]
+    assert refused(upload.complete, **{expected: wrong, "ChecksumType": kind}) == (400, "BadDigest")
+    assert refused(upload.complete, **{expected: "bad", "ChecksumType": kind})[0] == 400
+    done = [upload.complete(**{expected: whole, "ChecksumType": kind}) for _ in range(2)]
+    assert [(one["ETag"], one[expected], one["ChecksumType"]) for one in done] == [
         (done[0]["ETag"], whole, kind)
     ] * 2
-    assert told not in s3.head_object(**name)
+    assert expected not in s3.head_object(**name)
     seen = s3.head_object(**name, ChecksumMode="ENABLED")
-    assert (seen[told], seen["ChecksumType"]) == (whole, kind)
+    assert (seen[expected], seen["ChecksumType"]) == (whole, kind)
     (listed,) = s3.list_object_versions(Bucket=bucket)["Versions"]
     assert (listed["ChecksumAlgorithm"], listed["ChecksumType"]) == ([algorithm], kind)
     found = s3.get_object_attributes(**name, ObjectAttributes=ALL)
-    assert found["Checksum"] == {told: whole.partition("-")[0], "ChecksumType": kind}
-    assert [one[told] for one in found["ObjectParts"]["Parts"]] == sums
+    assert found["Checksum"] == {expected: whole.partition("-")[0], "ChecksumType": kind}
+    assert [one[expected] for one in found["ObjectParts"]["Parts"]] == sums
     for number, right in enumerate(sums, 1):
         got = s3.get_object(**name, PartNumber=number, ChecksumMode="ENABLED")
-        assert (got[told], got["ChecksumType"]) == (right, kind)
+        assert (got[expected], got["ChecksumType"]) == (right, kind)
 
 
-def unsummed(node: OneNode) -> Any:
+def without_checksums(node: OneNode) -> Any:
     """Returns a client that sends checksums only where they are required."""
     return node.client("owner", request_checksum_calculation="when_required")
 
@@ -108,17 +102,17 @@ def kept(s3: Any, bucket: str, key: str = "k") -> Json:
 
 
 def test_default_checksum_is_crc64nvme(node: OneNode, s3: Any, bucket: str) -> None:
-    plain, parts = unsummed(node), [noise(PART, 1), noise(100, 2)]
+    plain, parts = without_checksums(node), [noise(PART, 1), noise(100, 2)]
     name = {"Bucket": bucket, "Key": "k"}
     for data in (b"123456789", b"", noise(3 * MIB)):
-        told = {"ChecksumCRC64NVME": summed("CRC64NVME", data), "ChecksumType": WHOLE}
-        answer = plain.put_object(**name, Body=data)
-        assert {n: answer[n] for n in told} == kept(s3, bucket) == told
+        expected = {"ChecksumCRC64NVME": checksum("CRC64NVME", data), "ChecksumType": WHOLE}
+        response = plain.put_object(**name, Body=data)
+        assert {n: response[n] for n in expected} == kept(s3, bucket) == expected
         assert s3.get_object(**name)["Body"].read() == data
-    told = {"ChecksumCRC64NVME": summed("CRC64NVME", b"".join(parts)), "ChecksumType": WHOLE}
+    expected = {"ChecksumCRC64NVME": checksum("CRC64NVME", b"".join(parts)), "ChecksumType": WHOLE}
     for client in (plain, s3):  # the default client sends a CRC32 with each part
         done = in_parts(client, bucket, "parts", *parts)
-        assert {n: done[n] for n in told} == kept(s3, bucket, "parts") == told
+        assert {n: done[n] for n in expected} == kept(s3, bucket, "parts") == expected
 
 
 @pytest.mark.parametrize("algorithm", SUMS)
@@ -131,12 +125,14 @@ def test_checksums_of_copies(node: OneNode, s3: Any, bucket: str, algorithm: str
     for number in range(2):
         upload.copy(number + 1, {"Bucket": bucket, "Key": f"{number}"})
     upload.complete()
-    whole = {f"Checksum{algorithm}": summed(algorithm, b"".join(data)), "ChecksumType": WHOLE}
-    other = {"ChecksumSHA1": summed("SHA1", b"".join(data)), "ChecksumType": WHOLE}
-    for asked, told in (({}, whole), ({"ChecksumAlgorithm": "SHA1"}, other)):
+    whole = {f"Checksum{algorithm}": checksum(algorithm, b"".join(data)), "ChecksumType": WHOLE}
+    other = {"ChecksumSHA1": checksum("SHA1", b"".join(data)), "ChecksumType": WHOLE}
+    for asked, expected in (({}, whole), ({"ChecksumAlgorithm": "SHA1"}, other)):
         source = {"Bucket": bucket, "Key": "parts"}
-        answer = s3.copy_object(Bucket=bucket, Key="k", CopySource=source, **asked)
-        assert {n: answer["CopyObjectResult"][n] for n in told} == kept(s3, bucket) == told
+        response = s3.copy_object(Bucket=bucket, Key="k", CopySource=source, **asked)
+        assert (
+            {n: response["CopyObjectResult"][n] for n in expected} == kept(s3, bucket) == expected
+        )
     s3.copy_object(
         Bucket=bucket, Key="k", CopySource=f"{bucket}/parts", ChecksumAlgorithm=algorithm
     )
@@ -146,7 +142,7 @@ def test_checksums_of_copies(node: OneNode, s3: Any, bucket: str, algorithm: str
 def test_multipart_upload_enforces_its_checksum_algorithm(
     node: OneNode, s3: Any, bucket: str
 ) -> None:
-    plain, data = unsummed(node), noise(100)
+    plain, data = without_checksums(node), noise(100)
     upload = Upload(plain, bucket, ChecksumAlgorithm="SHA256")
     wrong = {"PartNumber": 1, "Body": data, "ChecksumAlgorithm": "CRC32"}
     assert refused(plain.upload_part, **upload.name, **wrong) == (400, "InvalidRequest")
@@ -154,19 +150,19 @@ def test_multipart_upload_enforces_its_checksum_algorithm(
     for kind, status in (("FULL_OBJECT", 400), ("OTHER", 400)):
         assert refused(upload.complete, ChecksumType=kind) == (status, "InvalidRequest")
     bare = {"PartNumber": 1, "ETag": part["ETag"]}
-    for said, code in (
+    for params, code in (
         ({}, "InvalidRequest"),
-        ({"ChecksumCRC32": summed("CRC32", data)}, "BadDigest"),
-        ({"ChecksumSHA256": summed("SHA256", b"other")}, "InvalidPart"),
+        ({"ChecksumCRC32": checksum("CRC32", data)}, "BadDigest"),
+        ({"ChecksumSHA256": checksum("SHA256", b"other")}, "InvalidPart"),
     ):
-        parts = {"Parts": [bare | said]}
+        parts = {"Parts": [bare | params]}
         done = refused(plain.complete_multipart_upload, **upload.name, MultipartUpload=parts)
         assert done == (400, code)
-    assert refused(upload.complete, ChecksumSHA512=summed("SHA512", data))[0] == 400
+    assert refused(upload.complete, ChecksumSHA512=checksum("SHA512", data))[0] == 400
     upload.complete(ChecksumType="COMPOSITE")
     for made, kind in (("CRC64NVME", "COMPOSITE"), ("XXHASH3", "FULL_OBJECT")):
-        said = {"ChecksumAlgorithm": made, "ChecksumType": kind}
-        begun = refused(s3.create_multipart_upload, Bucket=bucket, Key="k", **said)
+        params = {"ChecksumAlgorithm": made, "ChecksumType": kind}
+        begun = refused(s3.create_multipart_upload, Bucket=bucket, Key="k", **params)
         assert begun == (400, "InvalidRequest")
 
 
@@ -176,7 +172,7 @@ def test_full_object_checksum_given_only_at_completion(s3: Any, bucket: str) -> 
     parts = [noise(PART), noise(100, 2)]
     for number, data in enumerate(parts, 1):
         upload.send(number, data, ChecksumAlgorithm="CRC32")
-    wrong, right = summed("CRC32", b"other"), summed("CRC32", b"".join(parts))
+    wrong, right = checksum("CRC32", b"other"), checksum("CRC32", b"".join(parts))
     assert refused(upload.complete, ChecksumCRC32=wrong) == (400, "BadDigest")
     upload.complete(ChecksumCRC32=right)
 
@@ -191,11 +187,11 @@ CUSTOMER_KEY: Json = {
 
 def test_attributes_of_single_part_objects(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
-    for said in ({}, CUSTOMER_KEY):
-        etag = s3.put_object(**name, Body=b"foo", **said)["ETag"].strip('"')
-        if said:
+    for params in ({}, CUSTOMER_KEY):
+        etag = s3.put_object(**name, Body=b"foo", **params)["ETag"].strip('"')
+        if params:
             assert refused(s3.get_object_attributes, **name, ObjectAttributes=ALL)[0] == 400
-        found = s3.get_object_attributes(**name, ObjectAttributes=ALL, **said)
+        found = s3.get_object_attributes(**name, ObjectAttributes=ALL, **params)
         assert (found["ObjectSize"], found["ETag"]) == (3, etag)
         assert found["StorageClass"] == "STANDARD"
         assert not {"ObjectParts", "DeleteMarker", "VersionId"} & set(found)

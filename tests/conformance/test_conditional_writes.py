@@ -10,7 +10,7 @@ import pytest
 from tests.conformance.one_node import refused
 from tests.conformance.uploads import Json, in_parts
 
-GONE, DIFFERENT = (404, "NoSuchKey"), (412, "PreconditionFailed")
+MISSING, DIFFERENT = (404, "NoSuchKey"), (412, "PreconditionFailed")
 Write = Callable[..., Json]
 
 
@@ -18,12 +18,12 @@ Write = Callable[..., Json]
 def write(request: pytest.FixtureRequest, s3: Any, bucket: str) -> Write:
     """Writes the key `k`."""
 
-    def whole(data: bytes = b"abc", **said: str) -> Json:
-        answer: Json = s3.put_object(Bucket=bucket, Key="k", Body=data, **said)
-        return answer
+    def whole(data: bytes = b"abc", **params: str) -> Json:
+        response: Json = s3.put_object(Bucket=bucket, Key="k", Body=data, **params)
+        return response
 
-    def parts(data: bytes = b"abc", **said: str) -> Json:
-        return in_parts(s3, bucket, "k", data, on_completion=said)
+    def parts(data: bytes = b"abc", **params: str) -> Json:
+        return in_parts(s3, bucket, "k", data, on_completion=params)
 
     return whole if request.param == "whole" else parts
 
@@ -33,7 +33,7 @@ def test_conditional_writes(s3: Any, bucket: str, write: Write, versioned: bool)
     if versioned:
         s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     for tag in ("*", "badetag"):
-        assert refused(write, IfMatch=tag) == GONE
+        assert refused(write, IfMatch=tag) == MISSING
     first = write(b"1", IfNoneMatch="*")["ETag"]
     assert refused(write, IfNoneMatch="*") == DIFFERENT
     assert refused(write, IfMatch="badetag") == DIFFERENT
@@ -43,7 +43,7 @@ def test_conditional_writes(s3: Any, bucket: str, write: Write, versioned: bool)
     write(b"2", IfMatch="*")
     s3.delete_object(Bucket=bucket, Key="k")
     for tag in ("*", second):
-        assert refused(write, IfMatch=tag) == GONE
+        assert refused(write, IfMatch=tag) == MISSING
     write(b"3", IfNoneMatch="*")
 
 
@@ -58,7 +58,7 @@ def test_if_none_match_with_etag(s3: Any, bucket: str, write: Write) -> None:
 
 
 @pytest.mark.parametrize(
-    ("said", "tag", "copied"),
+    ("params", "tag", "copied"),
     [
         ("CopySourceIfMatch", "", True),
         ("CopySourceIfMatch", "ABCORZ", False),
@@ -66,9 +66,9 @@ def test_if_none_match_with_etag(s3: Any, bucket: str, write: Write) -> None:
         ("CopySourceIfNoneMatch", "ABCORZ", True),
     ],
 )
-def test_copy_source_conditions(s3: Any, bucket: str, said: str, tag: str, copied: bool) -> None:
+def test_copy_source_conditions(s3: Any, bucket: str, params: str, tag: str, copied: bool) -> None:
     etag = s3.put_object(Bucket=bucket, Key="k", Body=b"content")["ETag"]
-    asked = {"Bucket": bucket, "Key": "copy", "CopySource": f"{bucket}/k", said: tag or etag}
+    asked = {"Bucket": bucket, "Key": "copy", "CopySource": f"{bucket}/k", params: tag or etag}
     if copied:
         s3.copy_object(**asked)
         assert s3.get_object(Bucket=bucket, Key="copy")["Body"].read() == b"content"
@@ -89,7 +89,7 @@ def test_conditional_deletes(s3: Any, bucket: str, versioned: bool) -> None:
     )["Errors"]
     assert failed["Code"] == "PreconditionFailed"
     s3.delete_object(**name, IfMatch=etag)
-    assert refused(s3.get_object, **name) == GONE
+    assert refused(s3.get_object, **name) == MISSING
 
 
 def test_conditional_delete_of_version(s3: Any, bucket: str) -> None:
@@ -100,4 +100,4 @@ def test_conditional_delete_of_version(s3: Any, bucket: str) -> None:
     assert refused(s3.delete_object, **name, IfMatch="badetag") == DIFFERENT
     assert s3.get_object(**name)["Body"].read() == b"x"
     s3.delete_object(**name, IfMatch=put["ETag"])
-    assert refused(s3.delete_object, **name, IfMatch=put["ETag"]) == GONE
+    assert refused(s3.delete_object, **name, IfMatch=put["ETag"]) == MISSING

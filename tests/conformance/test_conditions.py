@@ -42,7 +42,7 @@ def test_conditional_get(
         return
     with pytest.raises(ClientError) as caught:
         s3.get_object(**there, **asked)
-    said = caught.value.response["ResponseMetadata"]
-    assert (said["HTTPStatusCode"], caught.value.response["Error"]["Code"]) == error
+    metadata = caught.value.response["ResponseMetadata"]
+    assert (metadata["HTTPStatusCode"], caught.value.response["Error"]["Code"]) == error
     if error == UNCHANGED:
-        assert said["HTTPHeaders"]["etag"] == head["ETag"]
+        assert metadata["HTTPHeaders"]["etag"] == head["ETag"]

@@ -128,11 +128,11 @@ def test_copy_of_versions(node: OneNode, parts: int) -> None:
     s3, versioned, also, plain = node.owner, node.bucket(), node.bucket(), node.bucket()
     for name in (versioned, also):
         s3.put_bucket_versioning(Bucket=name, VersioningConfiguration=ON)
-    said = {"ContentType": "text/x", "Metadata": {"a": "b"}}
+    params = {"ContentType": "text/x", "Metadata": {"a": "b"}}
     name = {"Bucket": versioned, "Key": "a?b"}
     if parts:
         data = bytes(5 * MIB) + b"end"
-        upload = s3.create_multipart_upload(**name, **said)["UploadId"]
+        upload = s3.create_multipart_upload(**name, **params)["UploadId"]
         pieces = [data[: 5 * MIB], data[5 * MIB :]]
         done = [
             {
@@ -144,7 +144,7 @@ def test_copy_of_versions(node: OneNode, parts: int) -> None:
         s3.complete_multipart_upload(**name, UploadId=upload, MultipartUpload={"Parts": done})
     else:
         data = b"12345"
-        s3.put_object(**name, Body=data, **said)
+        s3.put_object(**name, Body=data, **params)
     origin = s3.head_object(**name)["VersionId"]
     s3.put_object(**name, Body=b"newer")
     at, key, version = versioned, "a?b", {"VersionId": origin}
@@ -154,7 +154,7 @@ def test_copy_of_versions(node: OneNode, parts: int) -> None:
         s3.copy_object(Bucket=to, Key=new_key, **source(at, key, **version))
         got = s3.get_object(Bucket=to, Key=new_key)
         assert got["Body"].read() == data
-        assert {name: got[name] for name in said} == said
+        assert {name: got[name] for name in params} == params
         at, key = to, new_key
         version = {"VersionId": got["VersionId"]} if "VersionId" in got else {}
 
@@ -179,8 +179,8 @@ def test_upload_part_copy_validates_range(s3: Any, bucket: str) -> None:
         "0-2",
         *(f"bytes={text}" for text in ("0", "a-b", "0-b", "a-", "0-2,3-5", "0-21")),
     ):
-        answer = refused(s3.upload_part_copy, **copy, CopySourceRange=wrong)
-        assert answer == (400, "InvalidArgument"), wrong
+        response = refused(s3.upload_part_copy, **copy, CopySourceRange=wrong)
+        assert response == (400, "InvalidArgument"), wrong
     part = s3.upload_part_copy(**copy, CopySourceRange="bytes=0-0")["CopyPartResult"]["ETag"]
     parts = {"Parts": [{"PartNumber": 1, "ETag": part}]}
     s3.complete_multipart_upload(**to, MultipartUpload=parts)

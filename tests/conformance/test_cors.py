@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-import httpx
 import pytest
 
 from tests.conformance.one_node import OneNode, refused
 from tests.conformance.uploads import Json
+from tests.fakes.s3_server import HTTP
 
 ALLOWED = "access-control-allow-"
 
@@ -33,7 +33,7 @@ def test_cors_rules_round_trip(s3: Any, bucket: str) -> None:
 @pytest.fixture(scope="module")
 def patterns(node: OneNode) -> str:
     """The URL of a publicly listable bucket."""
-    bucket = node.bucket_with_lists("public-read")
+    bucket = node.bucket_with_acls("public-read")
     origins = (rule("*suffix"), rule("start*end"), rule("prefix*"), rule("*.put", "PUT"))
     set_rules(node.owner, bucket, *origins)
     return f"{node.url}/{bucket}"
@@ -56,14 +56,14 @@ def patterns(node: OneNode) -> str:
 )
 def test_origin_patterns(patterns: str, origin: str, fits: bool) -> None:
     """A simple request from another origin is served too, because the browser enforces CORS."""
-    told = {"origin": origin, "methods": "GET"} if fits else {}
+    reported = {"origin": origin, "methods": "GET"} if fits else {}
     asks = {"Origin": origin, "Access-Control-Request-Method": "GET"}
-    simple = httpx.get(patterns, headers={"Origin": origin})
-    preflight = httpx.options(patterns, headers=asks)
+    simple = HTTP.get(patterns, headers={"Origin": origin})
+    preflight = HTTP.options(patterns, headers=asks)
     assert (simple.status_code, preflight.status_code) == (200, 200 if fits else 403)
-    for answer in (simple, preflight):
-        assert {name: answer.headers.get(ALLOWED + name) for name in ("origin", "methods")} == {
-            name: told.get(name) for name in ("origin", "methods")
+    for response in (simple, preflight):
+        assert {name: response.headers.get(ALLOWED + name) for name in ("origin", "methods")} == {
+            name: reported.get(name) for name in ("origin", "methods")
         }
 
 
@@ -93,22 +93,22 @@ def test_allowed_methods(
     status: int,
     methods: str | None,
 ) -> None:
-    said = {"Origin": origin, "Access-Control-Request-Method": asked}
-    headers = {name: value for name, value in said.items() if value}
-    answer = httpx.request(method, patterns + path, headers=headers)
-    assert (answer.status_code, answer.headers.get(ALLOWED + "methods")) == (status, methods)
+    params = {"Origin": origin, "Access-Control-Request-Method": asked}
+    headers = {name: value for name, value in params.items() if value}
+    response = HTTP.request(method, patterns + path, headers=headers)
+    assert (response.status_code, response.headers.get(ALLOWED + "methods")) == (status, methods)
 
 
 def test_wildcard_origin_and_disallowed_headers(node: OneNode, s3: Any) -> None:
-    bucket = node.bucket_with_lists("public-read")
+    bucket = node.bucket_with_acls("public-read")
     set_rules(s3, bucket, rule("*", ExposeHeaders=["x-amz-meta-header1"]))
     url = f"{node.url}/{bucket}"
-    assert httpx.get(url).headers.get(ALLOWED + "origin") is None
-    assert httpx.get(url, headers={"Origin": "a.site"}).headers[ALLOWED + "origin"] == "*"
+    assert HTTP.get(url).headers.get(ALLOWED + "origin") is None
+    assert HTTP.get(url, headers={"Origin": "a.site"}).headers[ALLOWED + "origin"] == "*"
     asks = {"Origin": "a.site", "Access-Control-Request-Method": "GET"}
-    assert httpx.options(f"{url}/k", headers=asks).status_code == 200
+    assert HTTP.options(f"{url}/k", headers=asks).status_code == 200
     asks["Access-Control-Request-Headers"] = "x-amz-meta-header2"
-    assert httpx.options(f"{url}/k", headers=asks).status_code == 403
+    assert HTTP.options(f"{url}/k", headers=asks).status_code == 403
 
 
 @pytest.mark.parametrize(
@@ -122,12 +122,12 @@ def test_wildcard_origin_and_disallowed_headers(node: OneNode, s3: Any) -> None:
 def test_preflight_for_presigned_url(
     node: OneNode, s3: Any, call: str, method: str, more: Json
 ) -> None:
-    bucket = node.bucket_with_lists("public-read")
+    bucket = node.bucket_with_acls("public-read")
     signer = node.client("owner", signature_version="s3v4")
     url = signer.generate_presigned_url(call, {"Bucket": bucket, "Key": "k", **more})
-    assert httpx.options(url).status_code == 400
+    assert HTTP.options(url).status_code == 400
     set_rules(s3, bucket, rule("example", method))
     asks = {"Origin": "example", "Access-Control-Request-Method": method}
-    answer = httpx.options(url, headers=asks)
-    assert (answer.status_code, answer.headers[ALLOWED + "origin"]) == (200, "example")
-    assert answer.headers[ALLOWED + "methods"] == method
+    response = HTTP.options(url, headers=asks)
+    assert (response.status_code, response.headers[ALLOWED + "origin"]) == (200, "example")
+    assert response.headers[ALLOWED + "methods"] == method

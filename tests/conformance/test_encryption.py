@@ -14,8 +14,8 @@ from tests.conformance.uploads import MIB, PART, Json, Upload, noise
 SSE = "x-amz-server-side-encryption"
 
 
-def customer_key(letter: str = "k", **said: str) -> Json:
-    return {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": letter * 32, **said}
+def customer_key(letter: str = "k", **params: str) -> Json:
+    return {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": letter * 32, **params}
 
 
 PLAIN: Json = {}
@@ -25,43 +25,43 @@ METHODS = [PLAIN, MANAGED, customer_key(), BY_KMS]
 IDS = ["plain", "managed", "customer", "kms"]
 
 
-def to_read(said: Json) -> Json:
+def to_read(params: Json) -> Json:
     """Returns the parameters that a read must repeat."""
-    return {name: value for name, value in said.items() if name.startswith("SSECustomer")}
+    return {name: value for name, value in params.items() if name.startswith("SSECustomer")}
 
 
-def seen(answer: Json, said: Json) -> bool:
+def seen(response: Json, params: Json) -> bool:
     """Returns whether the response reports the requested encryption."""
     return all(
-        answer.get(name) == value for name, value in said.items() if name != "SSECustomerKey"
+        response.get(name) == value for name, value in params.items() if name != "SSECustomerKey"
     )
 
 
 @pytest.mark.parametrize("size", [0, 1, 13, 1024, MIB, 8 * MIB])
-@pytest.mark.parametrize("said", METHODS, ids=IDS)
-def test_encrypted_round_trip(s3: Any, bucket: str, size: int, said: Json) -> None:
+@pytest.mark.parametrize("params", METHODS, ids=IDS)
+def test_encrypted_round_trip(s3: Any, bucket: str, size: int, params: Json) -> None:
     data, name = noise(size), {"Bucket": bucket, "Key": "k"}
-    assert seen(s3.put_object(**name, Body=data, **said), said)
-    assert seen(s3.head_object(**name, **to_read(said)), said)
-    got = s3.get_object(**name, **to_read(said))
-    assert seen(got, said) and got["Body"].read() == data
+    assert seen(s3.put_object(**name, Body=data, **params), params)
+    assert seen(s3.head_object(**name, **to_read(params)), params)
+    got = s3.get_object(**name, **to_read(params))
+    assert seen(got, params) and got["Body"].read() == data
 
 
 @pytest.mark.parametrize("size", [PART, PART + 1])
-@pytest.mark.parametrize("said", METHODS, ids=IDS)
-def test_encrypted_multipart_upload(s3: Any, bucket: str, size: int, said: Json) -> None:
-    data, again = noise(size + MIB), to_read(said)
-    more = {name: value for name, value in said.items() if name not in again}
+@pytest.mark.parametrize("params", METHODS, ids=IDS)
+def test_encrypted_multipart_upload(s3: Any, bucket: str, size: int, params: Json) -> None:
+    data, again = noise(size + MIB), to_read(params)
+    more = {name: value for name, value in params.items() if name not in again}
     upload = Upload(s3, bucket, each=again, Metadata={"foo": "bar"}, ContentType="text/x", **more)
-    assert seen(upload.begun, said)
-    assert seen(upload.send(1, data[:size]), said)
+    assert seen(upload.begun, params)
+    assert seen(upload.send(1, data[:size]), params)
     upload.send(2, data[size:])
     assert seen(upload.complete(), more)
     (listed,) = s3.list_objects_v2(Bucket=bucket)["Contents"]
     assert listed["Size"] == len(data)
     got = s3.get_object(Bucket=bucket, Key="k", **again)
     assert (got["Metadata"], got["ContentType"]) == ({"foo": "bar"}, "text/x")
-    assert seen(got, said) and got["Body"].read() == data
+    assert seen(got, params) and got["Body"].read() == data
     for step in (1_000_000, size - 1, size, size + 1):
         for start in range(0, len(data), step):
             asked = f"bytes={start}-{start + step - 1}"
@@ -186,14 +186,14 @@ def test_part_copy_between_encryption_methods(
 
 
 # ---- bucket defaults ----
-def by_default(s3: Any, bucket: str, **said: str) -> Json:
-    wanted = {"Rules": [{"ApplyServerSideEncryptionByDefault": said}]}
+def by_default(s3: Any, bucket: str, **params: str) -> Json:
+    wanted = {"Rules": [{"ApplyServerSideEncryptionByDefault": params}]}
     s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=wanted)
     return wanted
 
 
 @pytest.mark.parametrize(
-    ("said", "expected"),
+    ("params", "expected"),
     [
         ({"SSEAlgorithm": "AES256"}, MANAGED),
         ({"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": MASTER_KEY}, BY_KMS),
@@ -201,12 +201,12 @@ def by_default(s3: Any, bucket: str, **said: str) -> Json:
     ids=["managed", "kms"],
 )
 def test_bucket_default_encryption(
-    s3: Any, bucket: str, said: dict[str, str], expected: Json
+    s3: Any, bucket: str, params: dict[str, str], expected: Json
 ) -> None:
     missing = (404, "ServerSideEncryptionConfigurationNotFoundError")
     s3.delete_bucket_encryption(Bucket=bucket)
     assert refused(s3.get_bucket_encryption, Bucket=bucket) == missing
-    wanted = by_default(s3, bucket, **said)
+    wanted = by_default(s3, bucket, **params)
     found = s3.get_bucket_encryption(Bucket=bucket)["ServerSideEncryptionConfiguration"]
     assert found == wanted
     for size in (1, 1024, MIB, 8 * MIB):

@@ -9,10 +9,11 @@ from typing import Any
 import pytest
 
 from tests.conformance.one_node import MASTER_KEY, OneNode
-from tests.conformance.test_checksums import SUMS, kept, summed
+from tests.conformance.test_checksums import SUMS, kept
 from tests.conformance.test_encryption import by_default
 from tests.conformance.test_forms import send, signed, utc
 from tests.conformance.uploads import PART, Json, noise
+from tests.fakes.checksums import checksum
 
 SSE = "x-amz-server-side-encryption"
 TAGS = "<Tagging><TagSet><Tag><Key>0</Key><Value>a</Value></Tag></TagSet></Tagging>"
@@ -31,7 +32,7 @@ def sent(node: OneNode, bucket: str, fields: dict[str, str], data: bytes = b"tex
 
 
 @pytest.mark.parametrize(
-    ("fields", "to_read", "told"),
+    ("fields", "to_read", "reported"),
     [
         ({}, {}, {}),
         ({SSE: "AES256"}, {}, {"ServerSideEncryption": "AES256"}),
@@ -48,30 +49,30 @@ def sent(node: OneNode, bucket: str, fields: dict[str, str], data: bytes = b"tex
     ],
 )
 def test_encryption(
-    node: OneNode, s3: Any, bucket: str, fields: dict[str, str], to_read: Json, told: Json
+    node: OneNode, s3: Any, bucket: str, fields: dict[str, str], to_read: Json, reported: Json
 ) -> None:
     assert sent(node, bucket, fields) == 204
     got = s3.get_object(Bucket=bucket, Key="k", **to_read)
     assert got["Body"].read() == b"text"
-    assert {name: got[name] for name in told} == told
+    assert {name: got[name] for name in reported} == reported
 
 
-@pytest.mark.parametrize("said", [{"SSEAlgorithm": "AES256"}, {"SSEAlgorithm": "aws:kms"}])
+@pytest.mark.parametrize("params", [{"SSEAlgorithm": "AES256"}, {"SSEAlgorithm": "aws:kms"}])
 def test_bucket_default_encryption(
-    node: OneNode, s3: Any, bucket: str, said: dict[str, str]
+    node: OneNode, s3: Any, bucket: str, params: dict[str, str]
 ) -> None:
-    by_default(s3, bucket, **said)
+    by_default(s3, bucket, **params)
     assert sent(node, bucket, {}) == 204
     got = s3.get_object(Bucket=bucket, Key="k")
-    assert (got["ServerSideEncryption"], got["Body"].read()) == (said["SSEAlgorithm"], b"text")
+    assert (got["ServerSideEncryption"], got["Body"].read()) == (params["SSEAlgorithm"], b"text")
 
 
 @pytest.mark.parametrize("anonymous", [False, True])
 def test_tags(node: OneNode, s3: Any, anonymous: bool) -> None:
-    bucket = node.bucket_with_lists("public-read-write")
+    bucket = node.bucket_with_acls("public-read-write")
     if anonymous:
-        answer = send(node, bucket, {"key": "k", "acl": "public-read", "tagging": TAGS})
-        assert answer.status_code == 204
+        response = send(node, bucket, {"key": "k", "acl": "public-read", "tagging": TAGS})
+        assert response.status_code == 204
     else:
         assert sent(node, bucket, {"tagging": TAGS}) == 204
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"text"
@@ -82,9 +83,9 @@ def test_tags(node: OneNode, s3: Any, anonymous: bool) -> None:
 @pytest.mark.parametrize("data", [b"text", noise(PART + 1)], ids=["small", "large"])
 def test_checksums(node: OneNode, s3: Any, bucket: str, algorithm: str, data: bytes) -> None:
     header = f"x-amz-checksum-{algorithm.lower()}"
-    right, wrong = summed(algorithm, data), summed(algorithm, b"other")
+    right, wrong = checksum(algorithm, data)(algorithm, b"other")
     for value, status in ((right, 204), (wrong, 400), ("none", 400)):
         assert sent(node, bucket, {header: value}, data) == status
-    told = {f"Checksum{algorithm}": right, "ChecksumType": "FULL_OBJECT"}
-    assert kept(s3, bucket) == told
+    reported = {f"Checksum{algorithm}": right, "ChecksumType": "FULL_OBJECT"}
+    assert kept(s3, bucket) == reported
     assert "Uploads" not in s3.list_multipart_uploads(Bucket=bucket)

@@ -16,6 +16,7 @@ from iam.canonical import ALGORITHM, sign_string, signing_key
 from iam.signer import sign_headers
 from node.limits import MIB
 from tests.conformance.one_node import OneNode
+from tests.fakes.s3_server import HTTP
 
 Json = dict[str, Any]
 
@@ -52,7 +53,7 @@ def send(node: OneNode, bucket: str, fields: Json, data: bytes = b"text") -> htt
         (name, (None, value)) for name, value in fields.items() if value is not None
     ]
     parts.append(("file", ("notes.txt", data)))
-    return httpx.post(f"{node.url}/{bucket}", files=parts, timeout=30)
+    return HTTP.post(f"{node.url}/{bucket}", files=parts)
 
 
 @pytest.mark.parametrize(
@@ -77,18 +78,18 @@ def send(node: OneNode, bucket: str, fields: Json, data: bytes = b"text") -> htt
     ],
 )
 def test_valid_forms(node: OneNode, conditions: list[Any], fields: Json, key: str) -> None:
-    bucket = node.bucket_with_lists()
+    bucket = node.bucket_with_acls()
     policy = {"expiration": utc(), "conditions": [{"bUcKeT": "BUCKET"}, *conditions]}
     filled = {"key": "notes.txt", "Content-Type": "text/plain"} | fields
-    answer = send(node, bucket, signed(node, bucket, policy, filled))
-    assert (answer.status_code, answer.text) == (204, "")
+    response = send(node, bucket, signed(node, bucket, policy, filled))
+    assert (response.status_code, response.text) == (204, "")
     got = node.owner.get_object(Bucket=bucket, Key=key)
     assert got["Body"].read() == b"text"
     assert got["Metadata"] == ({"colour": "blue"} if "x-amz-meta-colour" in fields else {})
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "reported"),
     [
         ("Öl", "=?UTF-8?Q?=C3=96l?="),
         ("a_b c=d?é", "=?UTF-8?Q?a=5Fb=20c=3Dd=3F=C3=A9?="),
@@ -97,7 +98,7 @@ def test_valid_forms(node: OneNode, conditions: list[Any], fields: Json, key: st
     ],
 )
 def test_non_ascii_metadata_is_returned_rfc_2047_encoded(
-    node: OneNode, s3: Any, bucket: str, text: str, told: str
+    node: OneNode, s3: Any, bucket: str, text: str, reported: str
 ) -> None:
     """Some clients cannot read an object whose headers are not ASCII."""
     conditions = [{"bucket": "BUCKET"}, NOTES, ["starts-with", "$x-amz-meta-title", ""]]
@@ -108,15 +109,15 @@ def test_non_ascii_metadata_is_returned_rfc_2047_encoded(
     about = (f"/{bucket}/put", [], sent, *node.keys["owner"], "us-east-1", time.time())
     sent |= sign_headers("PUT", *about, "UNSIGNED-PAYLOAD")
     raw = {name: value.encode() for name, value in sent.items()}
-    assert httpx.put(f"{node.url}/{bucket}/put", content=b"text", headers=raw).status_code == 200
+    assert HTTP.put(f"{node.url}/{bucket}/put", content=b"text", headers=raw).status_code == 200
     s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/notes.txt")
     for key in ("notes.txt", "put", "copy"):
         for call in ("head_object", "get_object"):
             link = s3.generate_presigned_url(call, Params={"Bucket": bucket, "Key": key})
-            answer = httpx.request(call[:4].strip("_"), link)
-            headers = dict(answer.headers.raw)
-            assert headers[b"x-amz-meta-title"] == told.encode()
-    words = [(word, charset or "ascii") for word, charset in decode_header(told)]
+            response = HTTP.request(call[:4].strip("_"), link)
+            headers = dict(response.headers.raw)
+            assert headers[b"x-amz-meta-title"] == reported.encode()
+    words = [(word, charset or "ascii") for word, charset in decode_header(reported)]
     assert "".join(w.decode(c) if isinstance(w, bytes) else w for w, c in words) in (text, "Öl")
 
 
@@ -179,7 +180,7 @@ GOOD = {"conditions": [{"bucket": "BUCKET"}, NOTES, WORDS, SMALL]}
         ({"conditions": [{"bucket": "BUCKET"}, WORDS, SMALL]}, {"key": None}, 400),
         ({}, {"x-amz-signature": None}, 400),
         ({}, {"x-amz-signature": "0" * 64}, 403),
-        ({}, {"x-amz-credential": "nobody"}, 403),
+        ({}, {"x-amz-credential": "unknown"}, 403),
     ],
 )
 def test_invalid_forms(node: OneNode, policy: Json, fields: Json, status: int) -> None:
@@ -189,9 +190,9 @@ def test_invalid_forms(node: OneNode, policy: Json, fields: Json, status: int) -
     filled = signed(node, bucket, whole, {"key": "notes.txt", "Content-Type": "text/plain"})
     if fields.get("x-amz-credential"):
         owner = node.keys["owner"][0]
-        fields = {"x-amz-credential": filled["x-amz-credential"].replace(owner, "nobody")}
-    answer = send(node, bucket, filled | fields)
-    assert answer.status_code == status, answer.text
+        fields = {"x-amz-credential": filled["x-amz-credential"].replace(owner, "unknown")}
+    response = send(node, bucket, filled | fields)
+    assert response.status_code == status, response.text
     assert node.owner.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
 
 
@@ -206,29 +207,29 @@ def test_large_file(node: OneNode) -> None:
     bucket, data = node.bucket(), b"abcd" * MIB + b"and more"
     conditions = [{"bucket": "BUCKET"}, NOTES, ["content-length-range", 4 * MIB, 12 * MIB]]
     policy = {"expiration": utc(), "conditions": conditions}
-    answer = send(node, bucket, signed(node, bucket, policy, {"key": "notes"}), data)
-    assert answer.status_code == 204
+    response = send(node, bucket, signed(node, bucket, policy, {"key": "notes"}), data)
+    assert response.status_code == 204
     assert node.owner.get_object(Bucket=bucket, Key="notes")["Body"].read() == data
 
 
 def test_success_action_status_and_redirect(node: OneNode) -> None:
     """Covers both an anonymous form to a public bucket and a signed one."""
-    bucket = node.bucket_with_lists("public-read-write")
+    bucket = node.bucket_with_acls("public-read-write")
     fields = {"key": "notes.txt", "acl": "public-read", "Content-Type": "text/plain"}
     for asked, status in ((None, 204), ("201", 201), ("404", 204)):
-        answer = send(node, bucket, fields | {"success_action_status": asked})
-        assert answer.status_code == status, answer.text
+        response = send(node, bucket, fields | {"success_action_status": asked})
+        assert response.status_code == status, response.text
         if status == 201:
-            assert ET.fromstring(answer.content).findtext("Key") == "notes.txt"
+            assert ET.fromstring(response.content).findtext("Key") == "notes.txt"
         else:
-            assert answer.text == ""
+            assert response.text == ""
     got = node.owner.get_object(Bucket=bucket, Key="notes.txt")
     assert got["Body"].read() == b"text"
     target = f"{node.url}/{bucket}"
     conditions = [*GOOD["conditions"], ["eq", "$success_action_redirect", target]]
     policy = {"expiration": utc(), "conditions": conditions}
     fields = {"key": "notes.txt", "Content-Type": "text/plain", "success_action_redirect": target}
-    answer = send(node, bucket, signed(node, bucket, policy, fields))
+    response = send(node, bucket, signed(node, bucket, policy, fields))
     etag = got["ETag"].strip('"')
     expected = f"{target}?bucket={bucket}&key=notes.txt&etag=%22{etag}%22"
-    assert (answer.status_code, answer.headers["location"]) == (303, expected)
+    assert (response.status_code, response.headers["location"]) == (303, expected)

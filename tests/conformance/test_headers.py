@@ -23,16 +23,16 @@ def ask(node: OneNode, path: str, data: bytes = DATA, **changed: str | None) -> 
 
     `changed` overrides headers, with `_` for a dash. None removes the header.
     """
-    said = {name.replace("_", "-"): value for name, value in changed.items()}
+    params = {name.replace("_", "-"): value for name, value in changed.items()}
     host = {"host": f"127.0.0.1:{node.server.port}"}
     bare, _, asked = path.partition("?")
     query = [(asked, "")] if asked else []
-    host |= {n: v for n, v in said.items() if v is not None and n.startswith("x-amz-")}
+    host |= {n: v for n, v in params.items() if v is not None and n.startswith("x-amz-")}
     signed = sign_headers(
         "PUT", bare, query, host, *node.keys["owner"], "us-east-1", time.time(), "UNSIGNED-PAYLOAD"
     )
     headers: dict[str, str | None] = {**host, **signed, "content-length": str(len(data))}
-    headers |= said
+    headers |= params
     connection = http.client.HTTPConnection("127.0.0.1", node.server.port, timeout=30)
     connection.putrequest("PUT", path, skip_host=True, skip_accept_encoding=True)
     for name, value in headers.items():
@@ -40,10 +40,10 @@ def ask(node: OneNode, path: str, data: bytes = DATA, **changed: str | None) -> 
             connection.putheader(name, value)
     connection.endheaders(data)
     connection.sock.shutdown(socket.SHUT_WR)
-    with connection.getresponse() as answer:
-        code = re.search("<Code>(.*)</Code>", answer.read().decode())
+    with connection.getresponse() as response:
+        code = re.search("<Code>(.*)</Code>", response.read().decode())
     connection.close()
-    return answer.status, code[1] if code else ""
+    return response.status, code[1] if code else ""
 
 
 OK = (200, "")
@@ -61,7 +61,7 @@ EVERYWHERE = [
 
 
 @pytest.mark.parametrize(
-    ("changed", "answer"),
+    ("changed", "response"),
     [
         *EVERYWHERE,
         ({"content_md5": base64.b64encode(hashlib.md5(DATA).digest()).decode()}, OK),
@@ -76,16 +76,16 @@ EVERYWHERE = [
     ],
 )
 def test_put_object_headers(
-    node: OneNode, changed: dict[str, str | None], answer: tuple[int, str]
+    node: OneNode, changed: dict[str, str | None], response: tuple[int, str]
 ) -> None:
-    assert ask(node, f"/{node.bucket()}/k", **changed) == answer
+    assert ask(node, f"/{node.bucket()}/k", **changed) == response
 
 
-@pytest.mark.parametrize(("changed", "answer"), [*EVERYWHERE, ({"content_length": None}, OK)])
+@pytest.mark.parametrize(("changed", "response"), [*EVERYWHERE, ({"content_length": None}, OK)])
 def test_create_bucket_headers(
-    node: OneNode, changed: dict[str, str | None], answer: tuple[int, str]
+    node: OneNode, changed: dict[str, str | None], response: tuple[int, str]
 ) -> None:
-    assert ask(node, f"/{node.new_name()}", b"", **changed) == answer
+    assert ask(node, f"/{node.new_name()}", b"", **changed) == response
 
 
 def test_acl_header_needs_no_content_length(node: OneNode) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -11,9 +11,9 @@ import pytest
 
 from tests.conformance.one_node import refused
 from tests.conformance.uploads import Json, Upload
-from tests.fakes.s3_server import S3TestServer, listening
+from tests.fakes.s3_server import S3TestServer
 
-GONE, THERE = (404, "NoSuchEntity"), (409, "EntityAlreadyExists")
+MISSING, EXISTS = (404, "NoSuchEntity"), (409, "EntityAlreadyExists")
 DENIED = (403, "AccessDenied")
 KINDS = pytest.mark.parametrize("kind", ["user", "role"])
 
@@ -31,30 +31,15 @@ TRUST = json.dumps(
 )
 
 
-@pytest.fixture(scope="module")
-def world() -> Iterator[S3TestServer]:
-    with listening(S3TestServer()) as found:
-        yield found
-
-
-@pytest.fixture
-def keys(world: S3TestServer, request: pytest.FixtureRequest) -> tuple[str, str]:
-    """The access key and secret of a new account."""
-    name = f"a{abs(hash(request.node.name)) % 10**12}"
-    by = world.clock.monotonic() + 10
-    (key,) = world.in_loop(world.identity.changes.create_account(name, deadline=by)).access_keys
-    return key.id, key.secret
-
-
 @pytest.fixture
 def iam(world: S3TestServer, keys: tuple[str, str]) -> Any:
     return world.client("iam", *keys)
 
 
-def made(iam: Any, kind: str, name: str, **said: Any) -> Json:
-    said |= {"AssumeRolePolicyDocument": TRUST} if kind == "role" else {}
-    answer: Json = getattr(iam, f"create_{kind}")(**named(kind, name), **said)[kind.title()]
-    return answer
+def made(iam: Any, kind: str, name: str, **params: Any) -> Json:
+    params |= {"AssumeRolePolicyDocument": TRUST} if kind == "role" else {}
+    response: Json = getattr(iam, f"create_{kind}")(**named(kind, name), **params)[kind.title()]
+    return response
 
 
 def named(kind: str, name: str) -> dict[str, str]:
@@ -64,19 +49,19 @@ def named(kind: str, name: str) -> dict[str, str]:
 # ---- users and roles ---------------------------------------------------------------------------------
 @KINDS
 def test_names_are_case_insensitive(iam: Any, kind: str) -> None:
-    find, end = (getattr(iam, f"{verb}_{kind}") for verb in ("get", "delete"))
+    find, end = (getattr(iam, f"{op}_{kind}") for op in ("get", "delete"))
     lower, upper = named(kind, "u1"), named(kind, "U1")
-    assert refused(end, **upper) == refused(find, **upper) == GONE
+    assert refused(end, **upper) == refused(find, **upper) == MISSING
     first = made(iam, kind, "U1", Path="/a/")
     title = kind.title()
     assert (first["Path"], first[f"{title}Name"]) == ("/a/", "U1")
     assert first["Arn"].startswith("arn:aws:iam:") and first["Arn"].endswith(f":{kind}/a/U1")
     assert datetime.now(UTC) - first["CreateDate"] < timedelta(minutes=5)
     for name in ("U1", "u1"):
-        assert refused(made, iam=iam, kind=kind, name=name, Path="/b/") == THERE
+        assert refused(made, iam=iam, kind=kind, name=name, Path="/b/") == EXISTS
     assert find(**lower)[title][f"{title}Id"] == first[f"{title}Id"]
     end(**lower)
-    assert refused(find, **upper) == GONE
+    assert refused(find, **upper) == MISSING
     assert made(iam, kind, "U1")[f"{title}Id"] != first[f"{title}Id"]
 
 
@@ -101,11 +86,11 @@ def test_listings_are_sorted_by_name(iam: Any, kind: str) -> None:
 
 
 def test_rename_user(iam: Any) -> None:
-    assert refused(iam.update_user, UserName="a", NewUserName="z") == GONE
+    assert refused(iam.update_user, UserName="a", NewUserName="z") == MISSING
     first = made(iam, "user", "a", Path="/p/")
     made(iam, "user", "b", Path="/p/m/")
     iam.update_user(UserName="a", NewUserName="z")
-    assert refused(iam.get_user, UserName="a") == GONE
+    assert refused(iam.get_user, UserName="a") == MISSING
     found = iam.get_user(UserName="z")["User"]
     assert (found["UserName"], found["UserId"]) == ("z", first["UserId"])
     assert found["Arn"].endswith(":user/p/z")
@@ -113,7 +98,7 @@ def test_rename_user(iam: Any) -> None:
 
 
 def test_change_user_path(iam: Any) -> None:
-    assert refused(iam.update_user, UserName="a", NewPath="/z/") == GONE
+    assert refused(iam.update_user, UserName="a", NewPath="/z/") == MISSING
     first = made(iam, "user", "a", Path="/p/")
     iam.update_user(UserName="a", NewPath="/p/m/")
     found = iam.get_user(UserName="a")["User"]
@@ -122,7 +107,7 @@ def test_change_user_path(iam: Any) -> None:
 
 
 def test_update_role(iam: Any) -> None:
-    assert refused(iam.update_role, RoleName="r") == GONE
+    assert refused(iam.update_role, RoleName="r") == MISSING
     first = made(iam, "role", "r", Description="one", MaxSessionDuration=43200)
     assert first["AssumeRolePolicyDocument"] == json.loads(TRUST)
     found = iam.get_role(RoleName="r")["Role"]
@@ -137,13 +122,13 @@ def test_update_role(iam: Any) -> None:
 @pytest.mark.parametrize("whose", [{"UserName": "u"}, {}], ids=["a user's", "one's own"])
 def test_access_keys(iam: Any, whose: dict[str, str]) -> None:
     if whose:
-        assert refused(iam.create_access_key, **whose) == GONE
-        assert refused(iam.list_access_keys, **whose) == GONE
+        assert refused(iam.create_access_key, **whose) == MISSING
+        assert refused(iam.list_access_keys, **whose) == MISSING
         made(iam, "user", "u")
     before = [one["AccessKeyId"] for one in iam.list_access_keys(**whose)["AccessKeyMetadata"]]
     unknown = {**whose, "AccessKeyId": "abcdefghijklmnopqrstu"}
-    assert refused(iam.update_access_key, **unknown, Status="Active") == GONE
-    assert refused(iam.delete_access_key, **unknown) == GONE
+    assert refused(iam.update_access_key, **unknown, Status="Active") == MISSING
+    assert refused(iam.delete_access_key, **unknown) == MISSING
     key = iam.create_access_key(**whose)["AccessKey"]
     assert key["SecretAccessKey"] and key["Status"] == "Active"
     name = {**whose, "AccessKeyId": key["AccessKeyId"]}
@@ -157,7 +142,7 @@ def test_access_keys(iam: Any, whose: dict[str, str]) -> None:
         found = listed[key["AccessKeyId"]]
         assert (found["Status"], found["CreateDate"]) == (status, key["CreateDate"])
     iam.delete_access_key(**name)
-    assert refused(iam.delete_access_key, **name) == GONE
+    assert refused(iam.delete_access_key, **name) == MISSING
     after = [one["AccessKeyId"] for one in iam.list_access_keys(**whose)["AccessKeyMetadata"]]
     assert after == before
 
@@ -167,10 +152,12 @@ def test_inline_policies(iam: Any) -> None:
     at = {"UserName": "u", "PolicyName": "p"}
     texts = [policy(effect, ["s3:ListBucket"]) for effect in ("Deny", "Allow")]
     for _ in range(2):
-        assert refused(iam.get_user_policy, **at) == refused(iam.delete_user_policy, **at) == GONE
+        assert (
+            refused(iam.get_user_policy, **at) == refused(iam.delete_user_policy, **at) == MISSING
+        )
         if not iam.list_users()["Users"]:
-            assert refused(iam.put_user_policy, **at, PolicyDocument=texts[0]) == GONE
-            assert refused(iam.list_user_policies, UserName="u") == GONE
+            assert refused(iam.put_user_policy, **at, PolicyDocument=texts[0]) == MISSING
+            assert refused(iam.list_user_policies, UserName="u") == MISSING
             made(iam, "user", "u")
     for text in texts:
         iam.put_user_policy(**at, PolicyDocument=text)
@@ -178,7 +165,7 @@ def test_inline_policies(iam: Any) -> None:
         assert iam.list_user_policies(UserName="u")["PolicyNames"] == ["p"]
     iam.put_user_policy(UserName="u", PolicyName="q", PolicyDocument=texts[0])
     iam.delete_user_policy(**at)
-    assert refused(iam.get_user_policy, **at) == refused(iam.delete_user_policy, **at) == GONE
+    assert refused(iam.get_user_policy, **at) == refused(iam.delete_user_policy, **at) == MISSING
     assert iam.list_user_policies(UserName="u")["PolicyNames"] == ["q"]
 
 
@@ -212,8 +199,8 @@ def test_oversized_policies_are_rejected(iam: Any) -> None:
     statements = json.loads(short)["Statement"] * 1000
     long = json.dumps({"Version": "2012-10-17", "Statement": statements})
     for name, text in (("p" * 150, short), ("p", long)):
-        said = {"UserName": "u", "PolicyName": name, "PolicyDocument": text}
-        assert refused(iam.put_user_policy, **said)[0] in (400, 409)
+        params = {"UserName": "u", "PolicyName": name, "PolicyDocument": text}
+        assert refused(iam.put_user_policy, **params)[0] in (400, 409)
 
 
 def test_managed_policies(iam: Any) -> None:
@@ -222,11 +209,13 @@ def test_managed_policies(iam: Any) -> None:
         for name in ("Full", "ReadOnly")
     )
     assert (
-        refused(iam.attach_user_policy, **full) == refused(iam.detach_user_policy, **full) == GONE
+        refused(iam.attach_user_policy, **full)
+        == refused(iam.detach_user_policy, **full)
+        == MISSING
     )
-    assert refused(iam.list_attached_user_policies, UserName="u") == GONE
+    assert refused(iam.list_attached_user_policies, UserName="u") == MISSING
     made(iam, "user", "u")
-    assert refused(iam.detach_user_policy, **full) == GONE
+    assert refused(iam.detach_user_policy, **full) == MISSING
     for one in (full, full, readers):
         iam.attach_user_policy(**one)
     attached = iam.list_attached_user_policies(UserName="u")["AttachedPolicies"]
@@ -236,12 +225,12 @@ def test_managed_policies(iam: Any) -> None:
         "AmazonS3ReadOnlyAccess",
     }
     iam.detach_user_policy(**readers)
-    assert refused(iam.detach_user_policy, **readers) == GONE
+    assert refused(iam.detach_user_policy, **readers) == MISSING
     assert refused(iam.delete_user, UserName="u") == (409, "DeleteConflict")
 
 
 # ---- effect of policies ----
-class Shop:
+class UserSetup:
     """A bucket and a user without permissions, in the same account."""
 
     def __init__(self, world: S3TestServer, keys: tuple[str, str], iam: Any) -> None:
@@ -250,18 +239,18 @@ class Shop:
         key = iam.create_access_key(UserName="u")["AccessKey"]
         secrets = key["AccessKeyId"], key["SecretAccessKey"]
         self.user, self.user_iam = world.client("s3", *secrets), world.client("iam", *secrets)
-        self.bucket = f"shop-{key['AccessKeyId'].lower()}"
+        self.bucket = f"account-{key['AccessKeyId'].lower()}"
         self.owner.create_bucket(Bucket=self.bucket)
         self.owner.put_object(Bucket=self.bucket, Key="k", Body=b"content")
 
-    def say(self, effect: str, *actions: str, name: str = "p") -> None:
+    def set_policy(self, effect: str, *actions: str, name: str = "p") -> None:
         text = policy(effect, actions)
         self.iam.put_user_policy(UserName="u", PolicyName=name, PolicyDocument=text)
 
 
 @pytest.fixture
-def shop(world: S3TestServer, keys: tuple[str, str], iam: Any) -> Shop:
-    return Shop(world, keys, iam)
+def account(world: S3TestServer, keys: tuple[str, str], iam: Any) -> UserSetup:
+    return UserSetup(world, keys, iam)
 
 
 TAGS = {"TagSet": [{"Key": "Hello", "Value": "World"}]}
@@ -281,62 +270,64 @@ TAGS = {"TagSet": [{"Key": "Hello", "Value": "World"}]}
         ({"list_multipart_uploads": "ListBucketMultipartUploads"}, {"Bucket": ""}),
     ],
 )
-def test_user_policy_allows_and_denies_operations(shop: Shop, calls: Json, arguments: Json) -> None:
+def test_user_policy_allows_and_denies_operations(
+    account: UserSetup, calls: Json, arguments: Json
+) -> None:
     if arguments:
-        arguments = {**arguments, "Bucket": shop.bucket}
+        arguments = {**arguments, "Bucket": account.bucket}
     for call, action in calls.items():
-        ask = getattr(shop.user, call)
+        ask = getattr(account.user, call)
         assert refused(ask, **arguments) == DENIED
-        shop.say("Allow", f"s3:{action}")
+        account.set_policy("Allow", f"s3:{action}")
         ask(**arguments)
-        shop.say("Deny", f"s3:{action}", name="q")  # an explicit deny wins
+        account.set_policy("Deny", f"s3:{action}", name="q")  # an explicit deny wins
         assert refused(ask, **arguments) == DENIED
-        shop.iam.delete_user_policy(UserName="u", PolicyName="q")
+        account.iam.delete_user_policy(UserName="u", PolicyName="q")
         ask(**arguments)
-        shop.iam.delete_user_policy(UserName="u", PolicyName="p")
+        account.iam.delete_user_policy(UserName="u", PolicyName="p")
         assert refused(ask, **arguments) == DENIED
 
 
-def test_user_policy_allows_abort_and_delete_bucket(shop: Shop) -> None:
-    upload = Upload(shop.owner, shop.bucket).name
-    assert refused(shop.user.abort_multipart_upload, **upload) == DENIED
-    shop.say("Allow", "s3:AbortMultipartUpload", "s3:DeleteBucket")
-    shop.user.abort_multipart_upload(**upload)
-    shop.owner.delete_object(Bucket=shop.bucket, Key="k")
-    shop.user.delete_bucket(Bucket=shop.bucket)
-    assert refused(shop.owner.list_objects, Bucket=shop.bucket) == (404, "NoSuchBucket")
+def test_user_policy_allows_abort_and_delete_bucket(account: UserSetup) -> None:
+    upload = Upload(account.owner, account.bucket).name
+    assert refused(account.user.abort_multipart_upload, **upload) == DENIED
+    account.set_policy("Allow", "s3:AbortMultipartUpload", "s3:DeleteBucket")
+    account.user.abort_multipart_upload(**upload)
+    account.owner.delete_object(Bucket=account.bucket, Key="k")
+    account.user.delete_bucket(Bucket=account.bucket)
+    assert refused(account.owner.list_objects, Bucket=account.bucket) == (404, "NoSuchBucket")
 
 
-def test_deny_statement_overrides_allow(shop: Shop) -> None:
+def test_deny_statement_overrides_allow(account: UserSetup) -> None:
     statements = [
         {"Sid": effect, "Effect": effect, "Action": "s3:ListBucket", "Resource": "*"}
         for effect in ("Allow", "Deny")
     ]
     text = json.dumps({"Version": "2012-10-17", "Statement": statements})
-    shop.iam.put_user_policy(UserName="u", PolicyName="p", PolicyDocument=text)
-    assert refused(shop.user.list_objects, Bucket=shop.bucket) == DENIED
+    account.iam.put_user_policy(UserName="u", PolicyName="p", PolicyDocument=text)
+    assert refused(account.user.list_objects, Bucket=account.bucket) == DENIED
 
 
-def test_bucket_policy_grants_access_to_user(shop: Shop) -> None:
+def test_bucket_policy_grants_access_to_user(account: UserSetup) -> None:
     statement = {
         "Effect": "Allow",
-        "Principal": {"AWS": shop.arn},
+        "Principal": {"AWS": account.arn},
         "Action": "s3:ListBucket",
-        "Resource": f"arn:aws:s3:::{shop.bucket}",
+        "Resource": f"arn:aws:s3:::{account.bucket}",
     }
-    assert refused(shop.user.list_objects, Bucket=shop.bucket) == DENIED
+    assert refused(account.user.list_objects, Bucket=account.bucket) == DENIED
     text = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
-    shop.owner.put_bucket_policy(Bucket=shop.bucket, Policy=text)
-    shop.user.list_objects(Bucket=shop.bucket)
+    account.owner.put_bucket_policy(Bucket=account.bucket, Policy=text)
+    account.user.list_objects(Bucket=account.bucket)
 
 
-def test_user_can_be_allowed_to_manage_own_policies(shop: Shop) -> None:
+def test_user_can_be_allowed_to_manage_own_policies(account: UserSetup) -> None:
     at = {"UserName": "u", "PolicyName": "p"}
-    assert refused(shop.user_iam.get_user_policy, **at) == DENIED
-    actions = [f"iam:{verb}UserPolicy" for verb in ("Put", "Get", "Delete")]
-    text = policy("Allow", [*actions, "iam:ListUserPolicies"], shop.arn)
-    shop.iam.put_user_policy(**at, PolicyDocument=text)
-    assert shop.user_iam.get_user_policy(**at)["PolicyDocument"] == json.loads(text)
-    assert shop.user_iam.list_user_policies(UserName="u")["PolicyNames"] == ["p"]
-    shop.user_iam.delete_user_policy(**at)
-    assert refused(shop.user_iam.list_user_policies, UserName="u") == DENIED
+    assert refused(account.user_iam.get_user_policy, **at) == DENIED
+    actions = [f"iam:{op}UserPolicy" for op in ("Put", "Get", "Delete")]
+    text = policy("Allow", [*actions, "iam:ListUserPolicies"], account.arn)
+    account.iam.put_user_policy(**at, PolicyDocument=text)
+    assert account.user_iam.get_user_policy(**at)["PolicyDocument"] == json.loads(text)
+    assert account.user_iam.list_user_policies(UserName="u")["PolicyNames"] == ["p"]
+    account.user_iam.delete_user_policy(**at)
+    assert refused(account.user_iam.list_user_policies, UserName="u") == DENIED

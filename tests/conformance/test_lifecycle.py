@@ -15,17 +15,17 @@ from tests.conformance.one_node import refused
 from tests.conformance.uploads import Json
 
 
-def rule(id: str = "rule1", prefix: str = "test1/", **said: Any) -> Json:
+def rule(id: str = "rule1", prefix: str = "test1/", **actions: Any) -> Json:
     return {
         "ID": id,
         "Prefix": prefix,
         "Status": "Enabled",
-        **(said or {"Expiration": {"Days": 1}}),
+        **(actions or {"Expiration": {"Days": 1}}),
     }
 
 
-def by_filter(chosen: Json, **said: Any) -> Json:
-    found = rule(**said)
+def by_filter(chosen: Json, **actions: Any) -> Json:
+    found = rule(**actions)
     del found["Prefix"]
     return {**found, "Filter": chosen}
 
@@ -61,8 +61,8 @@ def test_lifecycle_rules_round_trip(s3: Any, bucket: str, rules: tuple[Json, ...
     put(s3, bucket, rules)
     assert s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"] == list(rules)
     for _ in range(2):
-        answer = s3.delete_bucket_lifecycle(Bucket=bucket)
-        assert answer["ResponseMetadata"]["HTTPStatusCode"] == 204
+        response = s3.delete_bucket_lifecycle(Bucket=bucket)
+        assert response["ResponseMetadata"]["HTTPStatusCode"] == 204
         assert refused(s3.get_bucket_lifecycle_configuration, Bucket=bucket) == missing
 
 
@@ -103,11 +103,11 @@ def test_dates_must_be_midnight(s3: Any, bucket: str, day: Any) -> None:
 
 
 # ---- x-amz-expiration ----
-def told(answer: Json) -> tuple[int, str] | None:
+def expiration(response: Json) -> tuple[int, str] | None:
     """Returns the full days until expiration and the rule ID."""
-    if "Expiration" not in answer:
+    if "Expiration" not in response:
         return None
-    found = re.fullmatch('expiry-date="(.+)", rule-id="(.+)"', answer["Expiration"])
+    found = re.fullmatch('expiry-date="(.+)", rule-id="(.+)"', response["Expiration"])
     assert found is not None
     return int((parsedate_to_datetime(found[1]).timestamp() - time.time()) // 86_400), found[2]
 
@@ -116,8 +116,8 @@ def test_expiration_header_by_prefix(s3: Any, bucket: str) -> None:
     put(s3, bucket, [rule(prefix="days1/")])
     for key, wanted in (("days1/foo", (1, "rule1")), ("other", None)):
         name = {"Bucket": bucket, "Key": key}
-        assert told(s3.put_object(**name, Body=b"")) == wanted
-        assert told(s3.head_object(**name)) == told(s3.get_object(**name)) == wanted
+        assert expiration(s3.put_object(**name, Body=b"")) == wanted
+        assert expiration(s3.head_object(**name)) == expiration(s3.get_object(**name)) == wanted
 
 
 @pytest.mark.parametrize(
@@ -141,4 +141,4 @@ def test_expiration_header_by_tags(
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"", Tagging="key1=tag1&key5=5")
     put(s3, bucket, [by_filter(chosen)])
-    assert told(s3.head_object(**name)) == wanted
+    assert expiration(s3.head_object(**name)) == wanted

@@ -21,15 +21,15 @@ def listing(client: Any, version: str, bucket: str, **asked: Any) -> Json:
     if "After" in asked:
         asked["Marker" if version == "v1" else "StartAfter"] = asked.pop("After")
     call = client.list_objects if version == "v1" else client.list_objects_v2
-    answer: Json = call(Bucket=bucket, **asked)
-    return answer
+    response: Json = call(Bucket=bucket, **asked)
+    return response
 
 
-def shown(answer: Json) -> tuple[list[str], list[str]]:
+def shown(response: Json) -> tuple[list[str], list[str]]:
     """Returns the keys and the common prefixes."""
     return (
-        [one["Key"] for one in answer.get("Contents", ())],
-        [one["Prefix"] for one in answer.get("CommonPrefixes", ())],
+        [one["Key"] for one in response.get("Contents", ())],
+        [one["Prefix"] for one in response.get("CommonPrefixes", ())],
     )
 
 
@@ -82,18 +82,18 @@ def test_prefix_delimiter_and_start(
     keys: list[str],
     prefixes: list[str],
 ) -> None:
-    answer = listing(node.owner, version, node.filled(*there), **asked)
-    assert shown(answer) == (keys, prefixes)
-    assert answer["IsTruncated"] is False
+    response = listing(node.owner, version, node.filled(*there), **asked)
+    assert shown(response) == (keys, prefixes)
+    assert response["IsTruncated"] is False
     # botocore requests URL encoding but does not decode Prefix in version 1.
-    assert unquote(answer["Prefix"]) == asked.get("Prefix", "")
-    assert answer.get("Delimiter", "") == asked.get("Delimiter", "")
-    assert answer["MaxKeys"] == asked.get("MaxKeys", 1000)
+    assert unquote(response["Prefix"]) == asked.get("Prefix", "")
+    assert response.get("Delimiter", "") == asked.get("Delimiter", "")
+    assert response["MaxKeys"] == asked.get("MaxKeys", 1000)
     if version == "v2":
-        assert answer["KeyCount"] == len(keys) + len(prefixes)
-        assert answer.get("StartAfter", "") == asked.get("After", "")
+        assert response["KeyCount"] == len(keys) + len(prefixes)
+        assert response.get("StartAfter", "") == asked.get("After", "")
     else:
-        assert answer["Marker"] == asked.get("After", "")
+        assert response["Marker"] == asked.get("After", "")
 
 
 @BOTH
@@ -115,18 +115,18 @@ def test_pagination(
 ) -> None:
     bucket, following = node.filled(*there), {}
     for page in pages:
-        answer = listing(node.owner, version, bucket, **asked, **following)
-        keys, prefixes = shown(answer)
+        response = listing(node.owner, version, bucket, **asked, **following)
+        keys, prefixes = shown(response)
         assert keys + prefixes == page.split()
         last = page is pages[-1]
-        assert answer["IsTruncated"] is not last
+        assert response["IsTruncated"] is not last
         if version == "v2":
-            assert ("NextContinuationToken" in answer) is not last
-            assert answer.get("ContinuationToken") == following.get("ContinuationToken")
-            following = {"ContinuationToken": answer.get("NextContinuationToken")}
+            assert ("NextContinuationToken" in response) is not last
+            assert response.get("ContinuationToken") == following.get("ContinuationToken")
+            following = {"ContinuationToken": response.get("NextContinuationToken")}
         else:  # NextMarker is returned only with a delimiter
-            assert ("NextMarker" in answer) is ("Delimiter" in asked and not last)
-            following = {"Marker": answer.get("NextMarker", page.split()[-1])}
+            assert ("NextMarker" in response) is ("Delimiter" in asked and not last)
+            following = {"Marker": response.get("NextMarker", page.split()[-1])}
             assert following["Marker"] == page.split()[-1]
 
 
@@ -145,9 +145,9 @@ def test_continuation_tokens(node: OneNode) -> None:
 def test_url_encoding(node: OneNode, version: str) -> None:
     """botocore does not decode names if the caller requests the encoding."""
     bucket = node.filled("a+1/x", "a/b/c", "b c/d", "d+e")
-    answer = listing(node.owner, version, bucket, Delimiter="/", EncodingType="url")
-    assert shown(answer) == (["d%2Be"], ["a%2B1/", "a/", "b%20c/"])
-    assert answer["Delimiter"] == "/"
+    response = listing(node.owner, version, bucket, Delimiter="/", EncodingType="url")
+    assert shown(response) == (["d%2Be"], ["a%2B1/", "a/", "b%20c/"])
+    assert response["Delimiter"] == "/"
 
 
 def test_fetch_owner(node: OneNode) -> None:
@@ -190,8 +190,8 @@ def test_listing_matches_object_metadata(node: OneNode, versioned: bool) -> None
 @BOTH
 def test_listing_permissions(node: OneNode, version: str) -> None:
     closed, open_to_all = node.bucket(), node.bucket_with_acls("public-read")
-    assert shown(listing(node.nobody, version, open_to_all)) == ([], [])
-    for client in (node.nobody, node.other):
+    assert shown(listing(node.anonymous, version, open_to_all)) == ([], [])
+    for client in (node.anonymous, node.other):
         with pytest.raises(client.exceptions.ClientError, match="AccessDenied"):
             listing(client, version, closed)
     with pytest.raises(node.owner.exceptions.NoSuchBucket):

@@ -12,8 +12,8 @@ from tests.conformance.uploads import MIB, PART, Json, Upload, in_parts, noise
 CUSTOMER_KEY: Json = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
 
 
-def content(client: Any, bucket: str, key: str = "k", **said: Any) -> bytes:
-    data: bytes = client.get_object(Bucket=bucket, Key=key, **said)["Body"].read()
+def content(client: Any, bucket: str, key: str = "k", **params: Any) -> bytes:
+    data: bytes = client.get_object(Bucket=bucket, Key=key, **params)["Body"].read()
     return data
 
 
@@ -22,8 +22,8 @@ def test_upload_keeps_metadata_and_completion_is_idempotent(s3: Any, bucket: str
     upload = Upload(s3, bucket, ContentType="text/x", Metadata={"a": "b"})
     upload.send(1, data[:PART])
     upload.send(2, data[PART:])
-    said = {"MpuObjectSize": len(data)}
-    assert upload.complete(**said)["ETag"] == upload.complete(**said)["ETag"]
+    params = {"MpuObjectSize": len(data)}
+    assert upload.complete(**params)["ETag"] == upload.complete(**params)["ETag"]
     (listed,) = s3.list_objects_v2(Bucket=bucket)["Contents"]
     assert (listed["Key"], listed["Size"]) == ("k", len(data))
     got = s3.get_object(Bucket=bucket, Key="k")
@@ -82,13 +82,13 @@ def test_upload_operations_on_missing_bucket(s3: Any, node: OneNode, bucket: str
     upload.send(1, b"1")
     name = {**upload.name, "Bucket": node.new_name()}
     parts = {"Parts": [upload.parts[1]]}
-    for call, said in (
+    for call, params in (
         (s3.complete_multipart_upload, {"MultipartUpload": parts}),
         (s3.abort_multipart_upload, {}),
         (s3.list_parts, {}),
         (s3.upload_part, {"PartNumber": 1, "Body": b""}),
     ):
-        assert refused(call, **name, **said) == (404, "NoSuchBucket")
+        assert refused(call, **name, **params) == (404, "NoSuchBucket")
 
 
 def test_uploads_are_listed_by_key_and_start_time(s3: Any, bucket: str) -> None:
@@ -134,9 +134,9 @@ def test_get_by_part_number(s3: Any, bucket: str, sizes: tuple[int, ...], each: 
         head = s3.head_object(**name, PartNumber=number, **each)
         got = s3.get_object(**name, PartNumber=number, **each)
         assert got["Body"].read() == data
-        for answer in (head, got):
-            assert (answer["PartsCount"], answer["ETag"]) == (len(parts), etag)
-            assert answer["ContentLength"] == len(data)
+        for response in (head, got):
+            assert (response["PartsCount"], response["ETag"]) == (len(parts), etag)
+            assert response["ContentLength"] == len(data)
     assert refused(s3.get_object, **name, PartNumber=5, **each) == (416, "InvalidPartNumber")
 
 
@@ -188,7 +188,7 @@ def test_copy_version_as_part(s3: Any, node: OneNode, bucket: str) -> None:
         version = s3.put_object(Bucket=source, Key="k", Body=text)["VersionId"]
         s3.put_object(Bucket=source, Key="k", Body=b"newer")
         upload = Upload(s3, bucket)
-        answer = upload.copy(1, {"Bucket": source, "Key": "k", "VersionId": version})
-        assert answer["CopySourceVersionId"] == version
+        response = upload.copy(1, {"Bucket": source, "Key": "k", "VersionId": version})
+        assert response["CopySourceVersionId"] == version
         upload.complete()
         assert content(s3, bucket) == text

@@ -24,10 +24,10 @@ def configuration(status: str = "Enabled", **retention: Any) -> Json:
     return {"ObjectLockEnabled": status, "Rule": {"DefaultRetention": retention}}
 
 
-def put(s3: Any, bucket: str, **said: Any) -> tuple[Json, Json]:
+def put(s3: Any, bucket: str, **params: Any) -> tuple[Json, Json]:
     """Writes an object and returns the request parameters for its key and for its version."""
     name = {"Bucket": bucket, "Key": "k"}
-    return name, {**name, "VersionId": s3.put_object(**name, Body=b"abc", **said)["VersionId"]}
+    return name, {**name, "VersionId": s3.put_object(**name, Body=b"abc", **params)["VersionId"]}
 
 
 # ---- bucket configuration ----
@@ -81,13 +81,13 @@ def test_lock_needs_versioning(s3: Any, bucket: str) -> None:
 def test_lock_operations_require_object_lock(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"")
-    for call, said in (
+    for call, params in (
         (s3.put_object_retention, {"Retention": GOVERNED}),
         (s3.get_object_retention, {}),
         (s3.put_object_legal_hold, {"LegalHold": {"Status": "ON"}}),
         (s3.get_object_legal_hold, {}),
     ):
-        assert refused(call, **name, **said) == (400, "InvalidRequest")
+        assert refused(call, **name, **params) == (400, "InvalidRequest")
 
 
 # ---- retention ---------------------------------------------------------------------------------------
@@ -141,14 +141,14 @@ def test_retention_mode_changes(
 ) -> None:
     until = datetime.now(UTC) + timedelta(minutes=5)
     name, _ = put(s3, locked, ObjectLockMode=before, ObjectLockRetainUntilDate=until)
-    said: Json = {"Retention": {"Mode": after, "RetainUntilDate": until}}
+    params: Json = {"Retention": {"Mode": after, "RetainUntilDate": until}}
     if bypass:
-        said["BypassGovernanceRetention"] = True
+        params["BypassGovernanceRetention"] = True
     if allowed:
-        s3.put_object_retention(**name, **said)
+        s3.put_object_retention(**name, **params)
         assert s3.get_object_retention(**name)["Retention"]["Mode"] == after
     else:
-        assert refused(s3.put_object_retention, **name, **said) == DENIED
+        assert refused(s3.put_object_retention, **name, **params) == DENIED
 
 
 def test_batch_delete_skips_protected_versions(s3: Any, locked: str) -> None:
@@ -158,16 +158,16 @@ def test_batch_delete_skips_protected_versions(s3: Any, locked: str) -> None:
     }
     s3.put_object_retention(Bucket=locked, Key="kept", Retention=GOVERNED)
     objects = [{"Key": key, "VersionId": id} for key, id in ids.items()]
-    answer = s3.delete_objects(Bucket=locked, Delete={"Objects": objects})
-    (gone,), (stayed,) = answer["Deleted"], answer["Errors"]
+    response = s3.delete_objects(Bucket=locked, Delete={"Objects": objects})
+    (gone,), (stayed,) = response["Deleted"], response["Errors"]
     assert (gone["Key"], gone["VersionId"]) == ("free", ids["free"])
     assert (stayed["Code"], stayed["Key"]) == ("AccessDenied", "kept")
     assert stayed["VersionId"] == ids["kept"]
-    answer = s3.delete_objects(
+    response = s3.delete_objects(
         Bucket=locked, Delete={"Objects": objects[:1]}, BypassGovernanceRetention=True
     )
-    assert "Errors" not in answer
-    assert [one["Key"] for one in answer["Deleted"]] == ["kept"]
+    assert "Errors" not in response
+    assert [one["Key"] for one in response["Deleted"]] == ["kept"]
 
 
 # ---- legal holds -------------------------------------------------------------------------------------
@@ -186,22 +186,22 @@ def test_legal_hold_prevents_deletion(s3: Any, locked: str) -> None:
 # ---- protection set at upload ----
 @pytest.mark.parametrize("in_parts", [False, True])
 @pytest.mark.parametrize(
-    "said",
+    "params",
     [
         {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": LATER},
         {"ObjectLockLegalHoldStatus": "ON"},
     ],
     ids=["retention", "hold"],
 )
-def test_protection_set_at_upload(s3: Any, locked: str, said: Json, in_parts: bool) -> None:
+def test_protection_set_at_upload(s3: Any, locked: str, params: Json, in_parts: bool) -> None:
     if in_parts:
-        upload = Upload(s3, locked, **said)
+        upload = Upload(s3, locked, **params)
         upload.send(1, b"abc")
         version = upload.complete()["VersionId"]
     else:
-        version = put(s3, locked, **said)[1]["VersionId"]
+        version = put(s3, locked, **params)[1]["VersionId"]
     head = s3.head_object(Bucket=locked, Key="k")
-    assert {name: head.get(name) for name in said} == said
+    assert {name: head.get(name) for name in params} == params
     assert refused(s3.delete_object, Bucket=locked, Key="k", VersionId=version) == DENIED
 
 
@@ -212,5 +212,5 @@ def test_head_reports_retention_and_legal_hold(s3: Any, locked: str) -> None:
     head = s3.head_object(**name)
     assert (head["ObjectLockMode"], head["ObjectLockLegalHoldStatus"]) == ("GOVERNANCE", "ON")
     assert head["ObjectLockRetainUntilDate"] == LATER
-    told = head["ResponseMetadata"]["HTTPHeaders"]["x-amz-object-lock-retain-until-date"]
-    assert datetime.fromisoformat(told) == LATER
+    reported = head["ResponseMetadata"]["HTTPHeaders"]["x-amz-object-lock-retain-until-date"]
+    assert datetime.fromisoformat(reported) == LATER

@@ -9,20 +9,20 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 from xml.etree import ElementTree as ET
 
-import httpx
 import pytest
 from botocore.exceptions import ClientError
 
 from node.model.objects import NewObject
 from node.shards.bodies import BytesBody
 from tests.conformance.one_node import OneNode, refused
+from tests.fakes.s3_server import HTTP
 
 
 def test_put_get_overwrite_and_delete(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     for data in (b"first", b"second", b""):
-        answer = s3.put_object(**name, Body=data, Metadata={"size": str(len(data))})
-        assert answer["ETag"] == f'"{hashlib.md5(data).hexdigest()}"'
+        response = s3.put_object(**name, Body=data, Metadata={"size": str(len(data))})
+        assert response["ETag"] == f'"{hashlib.md5(data).hexdigest()}"'
         got = s3.get_object(**name)
         assert got["Body"].read() == data
         assert got["Metadata"] == {"size": str(len(data))}
@@ -52,7 +52,7 @@ def test_stored_and_overridden_response_headers(s3: Any, bucket: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("said", "kept"),
+    ("sent", "kept"),
     [
         ("gzip", "gzip"),
         ("deflate, gzip", "deflate, gzip"),
@@ -63,10 +63,10 @@ def test_stored_and_overridden_response_headers(s3: Any, bucket: str) -> None:
     ],
 )
 def test_aws_chunked_encoding_is_not_stored(
-    s3: Any, bucket: str, said: str, kept: str | None
+    s3: Any, bucket: str, sent: str, kept: str | None
 ) -> None:
     name = {"Bucket": bucket, "Key": "k"}
-    s3.put_object(**name, ContentEncoding=said)
+    s3.put_object(**name, ContentEncoding=sent)
     assert s3.head_object(**name).get("ContentEncoding") == kept
 
 
@@ -107,8 +107,8 @@ def test_concurrent_batch_deletes_of_versions(s3: Any, bucket: str) -> None:
     named = {"Objects": [{name: one[name] for name in ("Key", "VersionId")} for one in there]}
     with ThreadPoolExecutor(5) as pool:
         asked = [pool.submit(s3.delete_objects, Bucket=bucket, Delete=named) for _ in range(5)]
-    for answer in [one.result() for one in asked]:
-        assert (len(answer["Deleted"]), "Errors" in answer) == (15, False)
+    for response in [one.result() for one in asked]:
+        assert (len(response["Deleted"]), "Errors" in response) == (15, False)
     left = s3.list_object_versions(Bucket=bucket)
     assert not left.keys() & {"Versions", "DeleteMarkers"}
 
@@ -117,13 +117,13 @@ def test_missing_bucket_and_key(node: OneNode, s3: Any, bucket: str) -> None:
     missing = {"Bucket": node.new_name(), "Key": "k"}
     assert refused(s3.put_object, **missing, Body=b"x") == (404, "NoSuchBucket")
     assert refused(s3.get_object, **missing) == (404, "NoSuchBucket")
-    for client in (node.nobody, s3):
+    for client in (node.anonymous, s3):
         assert refused(client.delete_object, **missing) == (404, "NoSuchBucket")
     signer = node.client("owner", signature_version="s3v4")
-    answer = httpx.get(signer.generate_presigned_url("get_object", {"Bucket": bucket, "Key": "k"}))
-    document = ET.fromstring(answer.text)
-    assert (answer.status_code, document.findtext("Code")) == (404, "NoSuchKey")
-    assert document.findtext("RequestId") == answer.headers["x-amz-request-id"]
+    response = HTTP.get(signer.generate_presigned_url("get_object", {"Bucket": bucket, "Key": "k"}))
+    document = ET.fromstring(response.text)
+    assert (response.status_code, document.findtext("Code")) == (404, "NoSuchKey")
+    assert document.findtext("RequestId") == response.headers["x-amz-request-id"]
 
 
 def test_not_modified_response_has_cache_headers(s3: Any, bucket: str) -> None:
@@ -133,10 +133,10 @@ def test_not_modified_response_has_cache_headers(s3: Any, bucket: str) -> None:
     for call in (s3.get_object, s3.head_object):
         with pytest.raises(ClientError) as caught:
             call(**name, IfNoneMatch=etag)
-        told = caught.value.response["ResponseMetadata"]
-        assert (told["HTTPStatusCode"], told["HTTPHeaders"]["etag"]) == (304, etag)
-        assert told["HTTPHeaders"]["cache-control"] == "max-age=60"
-        assert told["HTTPHeaders"]["expires"] == "Tue, 01 Jan 2030 00:00:00 GMT"
+        reported = caught.value.response["ResponseMetadata"]
+        assert (reported["HTTPStatusCode"], reported["HTTPHeaders"]["etag"]) == (304, etag)
+        assert reported["HTTPHeaders"]["cache-control"] == "max-age=60"
+        assert reported["HTTPHeaders"]["expires"] == "Tue, 01 Jan 2030 00:00:00 GMT"
 
 
 def test_errors_identify_the_resource(s3: Any, bucket: str) -> None:
@@ -185,6 +185,6 @@ def test_listings_and_batch_deletes_are_limited_to_1000_keys(node: OneNode) -> N
     status, _ = refused(s3.delete_objects, Bucket=bucket, Delete={"Objects": named[:1001]})
     assert status == 400
     for _ in range(2):  # deleting a missing key succeeds
-        answer = s3.delete_objects(Bucket=bucket, Delete={"Objects": named[:1000]})
-        assert (len(answer["Deleted"]), "Errors" in answer) == (1000, False)
+        response = s3.delete_objects(Bucket=bucket, Delete={"Objects": named[:1000]})
+        assert (len(response["Deleted"]), "Errors" in response) == (1000, False)
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 5

@@ -22,8 +22,8 @@ def signer(node: OneNode) -> Any:
     return node.client("owner", signature_version="s3v4")
 
 
-def url_of(signer: Any, bucket: str, **said: Any) -> str:
-    url: str = signer.generate_presigned_url("put_object", {"Bucket": bucket, "Key": "k", **said})
+def url_of(signer: Any, bucket: str, **params: Any) -> str:
+    url: str = signer.generate_presigned_url("put_object", {"Bucket": bucket, "Key": "k", **params})
     return url
 
 

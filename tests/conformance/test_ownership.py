@@ -11,7 +11,7 @@ from tests.conformance.one_node import OneNode, refused
 from tests.conformance.test_policies import allow, set_policy
 from tests.conformance.uploads import Json, Upload
 
-NO_LISTS = (400, "AccessControlListNotSupported")
+NO_ACLS = (400, "AccessControlListNotSupported")
 FULL = "bucket-owner-full-control"
 
 
@@ -29,23 +29,23 @@ def writes(client: Any, bucket: str) -> dict[str, Callable[..., Json]]:
     """Returns a function for each way to write the key `k`. Each returns the resulting owner."""
     name = {"Bucket": bucket, "Key": "k"}
 
-    def put(**said: str) -> Json:
-        client.put_object(**name, Body=b"", **said)
+    def put(**params: str) -> Json:
+        client.put_object(**name, Body=b"", **params)
         return dict(client.get_object_acl(**name)["Owner"])
 
-    def copy(**said: str) -> Json:
+    def copy(**params: str) -> Json:
         client.put_object(Bucket=bucket, Key="source", Body=b"")
-        client.copy_object(**name, CopySource=f"{bucket}/source", **said)
+        client.copy_object(**name, CopySource=f"{bucket}/source", **params)
         return dict(client.get_object_acl(**name)["Owner"])
 
-    def upload(**said: str) -> Json:
-        return dict(client.list_parts(**Upload(client, bucket, **said).name)["Owner"])
+    def upload(**params: str) -> Json:
+        return dict(client.list_parts(**Upload(client, bucket, **params).name)["Owner"])
 
     return {"put": put, "copy": copy, "upload": upload}
 
 
 @pytest.mark.parametrize("way", ["put", "copy", "upload"])
-@pytest.mark.parametrize("at_birth", [True, False])
+@pytest.mark.parametrize("at_creation", [True, False])
 @pytest.mark.parametrize(
     ("wanted", "owned_by_the_bucket"),
     [
@@ -58,12 +58,12 @@ def test_owner_of_cross_account_writes(
     node: OneNode,
     s3: Any,
     way: str,
-    at_birth: bool,
+    at_creation: bool,
     wanted: str,
     owned_by_the_bucket: dict[str, bool],
 ) -> None:
-    bucket = node.bucket(**({"ObjectOwnership": wanted} if at_birth else {}))
-    if not at_birth:
+    bucket = node.bucket(**({"ObjectOwnership": wanted} if at_creation else {}))
+    if not at_creation:
         set_ownership(s3, bucket, wanted)
     assert ownership(s3, bucket) == wanted
     set_policy(s3, bucket, [allow(bucket, "*")])
@@ -72,14 +72,14 @@ def test_owner_of_cross_account_writes(
     for acl, by_bucket in owned_by_the_bucket.items():
         assert write(**({"ACL": acl} if acl else {})) == owners[by_bucket]
     if wanted == "BucketOwnerEnforced":
-        assert refused(write, ACL="private") == NO_LISTS
+        assert refused(write, ACL="private") == NO_ACLS
     node.other.put_object(Bucket=bucket, Key="k", Body=b"")
     for call, name in (
         (node.other.put_bucket_acl, {"Bucket": bucket}),
         (node.other.put_object_acl, {"Bucket": bucket, "Key": "k"}),
     ):
         if wanted == "BucketOwnerEnforced":
-            assert refused(call, **name, ACL="private") == NO_LISTS
+            assert refused(call, **name, ACL="private") == NO_ACLS
         else:
             call(**name, ACL="private")
 
@@ -88,8 +88,8 @@ def test_acls_cannot_be_disabled_while_they_grant_access(node: OneNode, s3: Any)
     bucket = node.bucket_with_acls("public-read")
     rules = {"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}
     asked = {"Bucket": bucket, "OwnershipControls": rules}
-    answer = refused(s3.put_bucket_ownership_controls, **asked)
-    assert answer == (400, "InvalidBucketAclWithObjectOwnership")
+    response = refused(s3.put_bucket_ownership_controls, **asked)
+    assert response == (400, "InvalidBucketAclWithObjectOwnership")
     s3.put_bucket_acl(Bucket=bucket, ACL="private")
     s3.put_bucket_ownership_controls(**asked)
 
@@ -98,5 +98,5 @@ def test_delete_ownership_controls(s3: Any, bucket: str) -> None:
     set_ownership(s3, bucket, "BucketOwnerEnforced")
     for _ in range(2):
         s3.delete_bucket_ownership_controls(Bucket=bucket)
-        answer = refused(s3.get_bucket_ownership_controls, Bucket=bucket)
-        assert answer == (404, "OwnershipControlsNotFoundError")
+        response = refused(s3.get_bucket_ownership_controls, Bucket=bucket)
+        assert response == (404, "OwnershipControlsNotFoundError")

@@ -63,7 +63,7 @@ def test_policy_deny_overrides_acl(node: OneNode, s3: Any, version: str) -> None
 
 
 def test_account_owner_cannot_be_locked_out(node: OneNode, s3: Any, bucket: str) -> None:
-    actions = [f"s3:{verb}BucketPolicy" for verb in ("Put", "Get", "Delete")]
+    actions = [f"s3:{op}BucketPolicy" for op in ("Put", "Get", "Delete")]
     text = set_policy(s3, bucket, [deny(bucket, *actions)])
     user = node.user("owner")
     assert refused(user.get_bucket_policy, Bucket=bucket) == DENIED
@@ -232,14 +232,14 @@ def test_referer_condition(node: OneNode, s3: Any) -> None:
     bucket = node.bucket(["k"])
     condition = {"StringLikeIfExists": {"aws:Referer": "http://www.example.com/*"}}
     set_policy(s3, bucket, [allow(bucket, "s3:GetObject", Condition=condition)])
-    client, said = node.client("other"), {}
+    client, extra = node.client("other"), {}
     client.meta.events.register(
-        "before-call.s3.GetObject", lambda params, **_: params["headers"].update(said)
+        "before-call.s3.GetObject", lambda params, **_: params["headers"].update(extra)
     )
     for referer in ("", "http://www.example.com/", "http://www.example.com/index.html"):
-        said.update({"referer": referer} if referer else {})
+        extra.update({"referer": referer} if referer else {})
         client.get_object(Bucket=bucket, Key="k")
-    said["referer"] = "http://example.com"
+    extra["referer"] = "http://example.com"
     assert refused(client.get_object, Bucket=bucket, Key="k") == DENIED
 
 
@@ -270,6 +270,6 @@ def test_encryption_conditions(
 ) -> None:
     set_policy(s3, bucket, [deny(bucket, "s3:PutObject", Condition=one) for one in conditions])
     put = {"Bucket": bucket, "Key": "k", "Body": b"content"}
-    for said in wrong:
-        assert refused(s3.put_object, **put, **said) == DENIED
+    for params in wrong:
+        assert refused(s3.put_object, **put, **params) == DENIED
     s3.put_object(**put, **right)

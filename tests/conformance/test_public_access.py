@@ -85,9 +85,9 @@ def test_public_policies_are_blocked(node: OneNode, s3: Any, bucket: str) -> Non
 def test_public_buckets_are_restricted(node: OneNode, s3: Any) -> None:
     bucket = node.bucket(["k"])
     set_policy(s3, bucket, [allow(bucket, "s3:GetObject")])
-    assert node.nobody.get_object(Bucket=bucket, Key="k")["Body"].read() == b"k"
+    assert node.anonymous.get_object(Bucket=bucket, Key="k")["Body"].read() == b"k"
     block(s3, bucket, "RestrictPublicBuckets")
-    assert refused(node.nobody.get_object, Bucket=bucket, Key="k") == DENIED
+    assert refused(node.anonymous.get_object, Bucket=bucket, Key="k") == DENIED
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"k"
 
 

@@ -3,29 +3,26 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
 from tests.conformance.one_node import refused
-from tests.conformance.test_iam import DENIED, TRUST, keys, policy, world
+from tests.conformance.test_iam import DENIED, TRUST, policy
 from tests.conformance.uploads import Json
 from tests.fakes.s3_server import S3TestServer
-
-__all__ = ["keys", "world"]  # fixtures
 
 ALL, PUT, GET = ["s3:*"], ["s3:PutObject"], ["s3:GetObject"]
 BOTH = [*PUT, *GET]
 
 
-class Stage:
+class RoleSetup:
     """A bucket and a role that any principal may assume, in the same account."""
 
     def __init__(self, world: S3TestServer, keys: tuple[str, str]) -> None:
         self._world, self._keys = world, keys
         self.iam, self.owner = world.client("iam", *keys), world.client("s3", *keys)
-        self.bucket = f"stage-{keys[0].lower()}"
+        self.bucket = f"setup-{keys[0].lower()}"
         self.owner.create_bucket(Bucket=self.bucket)
         made = self.iam.create_role(RoleName="r", AssumeRolePolicyDocument=TRUST)
         self.role = made["Role"]["Arn"]
@@ -33,18 +30,20 @@ class Stage:
             f"{self.role.replace(':iam:', ':sts:').replace(':role', ':assumed-role')}/session"
         )
 
-    def taken_on(self, **said: str) -> Any:
+    def assume(self, **params: str) -> Any:
         """Assumes the role and returns the session's S3 client."""
         sts = self._world.client("sts", *self._keys)
-        found = sts.assume_role(RoleArn=self.role, RoleSessionName="session", **said)["Credentials"]
+        found = sts.assume_role(RoleArn=self.role, RoleSessionName="session", **params)[
+            "Credentials"
+        ]
         names = ("AccessKeyId", "SecretAccessKey", "SessionToken")
         return self._world.client("s3", *[found[name] for name in names])
 
-    def role_may(self, effect: str, actions: list[str]) -> None:
+    def set_role_policy(self, effect: str, actions: list[str]) -> None:
         text = policy(effect, actions)
         self.iam.put_role_policy(RoleName="r", PolicyName="p", PolicyDocument=text)
 
-    def bucket_says(self, effect: str, who: str, actions: list[str]) -> None:
+    def set_bucket_policy(self, effect: str, who: str, actions: list[str]) -> None:
         statement = {
             "Effect": effect,
             "Principal": {"AWS": who},
@@ -56,15 +55,15 @@ class Stage:
 
 
 @pytest.fixture
-def stage(world: S3TestServer, keys: tuple[str, str]) -> Iterator[Stage]:
-    yield Stage(world, keys)
+def setup(world: S3TestServer, keys: tuple[str, str]) -> RoleSetup:
+    return RoleSetup(world, keys)
 
 
 @pytest.mark.parametrize("effect", ["Allow", "Deny", ""])
-def test_session_has_role_permissions(stage: Stage, effect: str) -> None:
+def test_session_has_role_permissions(setup: RoleSetup, effect: str) -> None:
     if effect:
-        stage.role_may(effect, ALL)
-    session, name = stage.taken_on(), {"Bucket": f"{stage.bucket}-2"}
+        setup.set_role_policy(effect, ALL)
+    session, name = setup.assume(), {"Bucket": f"{setup.bucket}-2"}
     if effect == "Allow":
         session.create_bucket(**name)
         session.delete_bucket(**name)
@@ -74,10 +73,10 @@ def test_session_has_role_permissions(stage: Stage, effect: str) -> None:
 
 @pytest.mark.parametrize(("actions", "status"), [(GET, 403), ([*GET, "s3:ListBucket"], 404)])
 def test_missing_key_is_404_only_with_list_permission(
-    stage: Stage, actions: list[str], status: int
+    setup: RoleSetup, actions: list[str], status: int
 ) -> None:
-    stage.role_may("Allow", actions)
-    assert refused(stage.taken_on().head_object, Bucket=stage.bucket, Key="k")[0] == status
+    setup.set_role_policy("Allow", actions)
+    assert refused(setup.assume().head_object, Bucket=setup.bucket, Key="k")[0] == status
 
 
 @pytest.mark.parametrize(
@@ -97,22 +96,22 @@ def test_missing_key_is_404_only_with_list_permission(
     ],
 )
 def test_session_policy_limits_permissions(
-    stage: Stage, role: Any, session: Any, bucket: Any, puts: bool, gets: bool
+    setup: RoleSetup, role: Any, session: Any, bucket: Any, puts: bool, gets: bool
 ) -> None:
-    stage.owner.put_object(Bucket=stage.bucket, Key="k", Body=b"content")
+    setup.owner.put_object(Bucket=setup.bucket, Key="k", Body=b"content")
     if role:
-        stage.role_may(*role)
+        setup.set_role_policy(*role)
     if bucket:
         effect, who, actions = bucket
-        stage.bucket_says(effect, stage.role if who == "role" else stage.session, actions)
-    client = stage.taken_on(Policy=policy(*session))
-    name: Json = {"Bucket": stage.bucket, "Key": "k"}
+        setup.set_bucket_policy(effect, setup.role if who == "role" else setup.session, actions)
+    client = setup.assume(Policy=policy(*session))
+    name: Json = {"Bucket": setup.bucket, "Key": "k"}
     for call, allowed in ((client.put_object, puts), (client.get_object, gets)):
         if allowed:
             call(**name)
         else:
             assert refused(call, **name) == DENIED
-    copy = {**name, "CopySource": f"{stage.bucket}/k", "MetadataDirective": "REPLACE"}
+    copy = {**name, "CopySource": f"{setup.bucket}/k", "MetadataDirective": "REPLACE"}
     if puts and gets:
         client.copy_object(**copy)
     else:

@@ -33,8 +33,8 @@ def test_object_tags(s3: Any, bucket: str) -> None:
     for them in (numbered(2), tags(("other", "1")), numbered(10), numbered(10, 128, 256)):
         s3.put_object_tagging(**name, Tagging={"TagSet": them})
         assert s3.get_object_tagging(**name)["TagSet"] == them
-        told = s3.head_object(**name)["ResponseMetadata"]["HTTPHeaders"]
-        assert told["x-amz-tagging-count"] == str(len(them))
+        reported = s3.head_object(**name)["ResponseMetadata"]["HTTPHeaders"]
+        assert reported["x-amz-tagging-count"] == str(len(them))
     assert s3.delete_object_tagging(**name)["ResponseMetadata"]["HTTPStatusCode"] == 204
     assert s3.get_object_tagging(**name)["TagSet"] == []
 
@@ -43,11 +43,11 @@ def test_tagging_responses_name_the_version(s3: Any, bucket: str) -> None:
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     name = {"Bucket": bucket, "Key": "k"}
     older, newer = (s3.put_object(**name, Body=b"")["VersionId"] for _ in range(2))
-    for said, version in (({}, newer), ({"VersionId": older}, older)):
+    for params, version in (({}, newer), ({"VersionId": older}, older)):
         tags = {"TagSet": numbered(1)}
-        assert s3.put_object_tagging(**name, **said, Tagging=tags)["VersionId"] == version
-        assert s3.get_object_tagging(**name, **said)["VersionId"] == version
-        assert s3.delete_object_tagging(**name, **said)["VersionId"] == version
+        assert s3.put_object_tagging(**name, **params, Tagging=tags)["VersionId"] == version
+        assert s3.get_object_tagging(**name, **params)["VersionId"] == version
+        assert s3.delete_object_tagging(**name, **params)["VersionId"] == version
 
 
 @pytest.mark.parametrize(

@@ -34,8 +34,8 @@ def written(s3: Any, bucket: str, key: str, count: int) -> list[Version]:
 
 def listed(s3: Any, bucket: str) -> tuple[list[Json], list[Json]]:
     """Returns the versions and the delete markers, newest first."""
-    answer = s3.list_object_versions(Bucket=bucket)
-    return answer.get("Versions", []), answer.get("DeleteMarkers", [])
+    response = s3.list_object_versions(Bucket=bucket)
+    return response.get("Versions", []), response.get("DeleteMarkers", [])
 
 
 def check(s3: Any, bucket: str, key: str, expected: Sequence[Version]) -> None:
@@ -112,10 +112,10 @@ def test_version_id_is_returned_only_when_enabled(node: OneNode, s3: Any, upload
         if state:
             set_versioning(s3, bucket, state)
         if upload == "whole":
-            answer = s3.put_object(Bucket=bucket, Key="k", Body=b"")
+            response = s3.put_object(Bucket=bucket, Key="k", Body=b"")
         else:
-            answer = in_parts(s3, bucket, "k", b"1")
-        ids[state] = answer.get("VersionId")
+            response = in_parts(s3, bucket, "k", b"1")
+        ids[state] = response.get("VersionId")
         (there,), _ = listed(s3, bucket)
         assert there["VersionId"] == (ids[state] or "null")
     assert ids["Enabled"] and ids[""] is None
@@ -198,8 +198,8 @@ def test_batch_delete_of_versions_is_idempotent(s3: Any, versioned: str) -> None
     marker = s3.delete_object(Bucket=versioned, Key="k")["VersionId"]
     objects.append({"Key": "k", "VersionId": marker})
     for _ in range(2):
-        answer = s3.delete_objects(Bucket=versioned, Delete={"Objects": objects})
-        assert "Errors" not in answer
+        response = s3.delete_objects(Bucket=versioned, Delete={"Objects": objects})
+        assert "Errors" not in response
         assert listed(s3, versioned) == ([], [])
 
 
@@ -212,8 +212,8 @@ def test_batch_delete_creates_delete_marker(s3: Any, versioned: str) -> None:
 
 def test_concurrent_puts_and_version_deletes(s3: Any, versioned: str) -> None:
     def put(number: int) -> str:
-        answer = s3.put_object(Bucket=versioned, Key="k", Body=str(number).encode())
-        return str(answer["VersionId"])
+        response = s3.put_object(Bucket=versioned, Key="k", Body=str(number).encode())
+        return str(response["VersionId"])
 
     def delete(version: str) -> None:
         s3.delete_object(Bucket=versioned, Key="k", VersionId=version)
@@ -241,19 +241,19 @@ def test_each_version_has_its_own_acl(node: OneNode, s3: Any, by_id: bool) -> No
     version = versions[1 if by_id else -1][0]
     name = {"Bucket": bucket, "Key": "k"}
 
-    def permissions(**said: str) -> set[tuple[str, str]]:
-        answer = s3.get_object_acl(**name, **said)
+    def permissions(**params: str) -> set[tuple[str, str]]:
+        response = s3.get_object_acl(**name, **params)
         return {
             (one["Permission"], one["Grantee"].get("URI", one["Grantee"].get("ID")))
-            for one in answer["Grants"]
+            for one in response["Grants"]
         }
 
     owner = s3.get_object_acl(**name, VersionId=version)["Owner"]["ID"]
     private = {("FULL_CONTROL", owner)}
     assert permissions(VersionId=version) == private
     s3.put_object_acl(**name, ACL="public-read", **({"VersionId": version} if by_id else {}))
-    everybody = "http://acs.amazonaws.com/groups/global/AllUsers"
-    assert permissions(VersionId=version) == private | {("READ", everybody)}
+    all_users = "http://acs.amazonaws.com/groups/global/AllUsers"
+    assert permissions(VersionId=version) == private | {("READ", all_users)}
     assert permissions(VersionId=versions[0][0]) == private
     s3.put_object(**name, Body=b"newer")
     assert permissions() == private
@@ -268,5 +268,8 @@ def test_head_of_deleted_object_reports_delete_marker(s3: Any, versioned: str, s
     s3.delete_object(**name)
     with pytest.raises(s3.exceptions.ClientError) as caught:
         s3.head_object(**name)
-    told = caught.value.response["ResponseMetadata"]
-    assert (told["HTTPStatusCode"], told["HTTPHeaders"]["x-amz-delete-marker"]) == (404, "true")
+    reported = caught.value.response["ResponseMetadata"]
+    assert (reported["HTTPStatusCode"], reported["HTTPHeaders"]["x-amz-delete-marker"]) == (
+        404,
+        "true",
+    )

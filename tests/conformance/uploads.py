@@ -6,6 +6,7 @@ import http.client
 import random
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import lru_cache
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -15,6 +16,7 @@ PART = 5 * MIB  # the minimum size of every part but the last
 Json = dict[str, Any]
 
 
+@lru_cache(maxsize=8)
 def noise(size: int, seed: int = 1) -> bytes:
     return random.Random(seed).randbytes(size)
 
@@ -32,32 +34,32 @@ class Upload:
         self.name = {"Bucket": bucket, "Key": key, "UploadId": self.begun["UploadId"]}
         self.parts: dict[int, Json] = {}
 
-    def send(self, number: int, data: bytes, **said: Any) -> Json:
-        answer: Json = self._client.upload_part(
-            **self.name, PartNumber=number, Body=data, **self._each, **said
+    def send(self, number: int, data: bytes, **params: Any) -> Json:
+        response: Json = self._client.upload_part(
+            **self.name, PartNumber=number, Body=data, **self._each, **params
         )
-        self.parts[number] = _described(number, answer)
-        return answer
+        self.parts[number] = _described(number, response)
+        return response
 
-    def copy(self, number: int, source: Json, **said: Any) -> Json:
-        answer: Json = self._client.upload_part_copy(
-            **self.name, PartNumber=number, CopySource=source, **self._each, **said
+    def copy(self, number: int, source: Json, **params: Any) -> Json:
+        response: Json = self._client.upload_part_copy(
+            **self.name, PartNumber=number, CopySource=source, **self._each, **params
         )
-        self.parts[number] = _described(number, answer["CopyPartResult"])
-        return answer
+        self.parts[number] = _described(number, response["CopyPartResult"])
+        return response
 
-    def complete(self, **said: Any) -> Json:
+    def complete(self, **params: Any) -> Json:
         parts = [self.parts[number] for number in sorted(self.parts)]
-        answer: Json = self._client.complete_multipart_upload(
-            **self.name, MultipartUpload={"Parts": parts}, **{**self._each, **said}
+        response: Json = self._client.complete_multipart_upload(
+            **self.name, MultipartUpload={"Parts": parts}, **{**self._each, **params}
         )
-        return answer
+        return response
 
 
-def _described(number: int, answer: Json) -> Json:
+def _described(number: int, response: Json) -> Json:
     """Returns the part's entry for CompleteMultipartUpload."""
-    sums = {name: value for name, value in answer.items() if name.startswith("Checksum")}
-    return {"PartNumber": number, "ETag": answer["ETag"], **sums}
+    sums = {name: value for name, value in response.items() if name.startswith("Checksum")}
+    return {"PartNumber": number, "ETag": response["ETag"], **sums}
 
 
 def in_parts(

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from botocore import UNSIGNED
 
+from tests.conformance.conftest import unthrottled_iam  # noqa: F401
 from tests.fakes.s3_server import S3TestServer, client_of, listening
 
 
@@ -28,5 +29,12 @@ def guest(world: S3TestServer) -> Any:
 
 
 @pytest.fixture(scope="module")
-def nobody(world: S3TestServer) -> Any:
+def guest_id(guest: Any, world: S3TestServer) -> str:
+    """The canonical user ID of `guest`."""
+    with world.guest_allowed("s3:ListAllMyBuckets"):
+        return str(guest.list_buckets()["Owner"]["ID"])
+
+
+@pytest.fixture(scope="module")
+def anonymous(world: S3TestServer) -> Any:
     return client_of(world, signature_version=UNSIGNED)

@@ -33,8 +33,8 @@ def run(s3: Any, other: Any, bucket: str) -> None:
     assert other.head_object(**at)["ObjectLockLegalHoldStatus"] == "ON"
     assert is_refused(other.delete_object, **named) == ("AccessDenied", 403)
     keys = {"Objects": [{"Key": "k", "VersionId": version}]}
-    answer = other.delete_objects(**name, Delete=keys, BypassGovernanceRetention=True)
-    assert [error["Code"] for error in answer["Errors"]] == ["AccessDenied"]
+    response = other.delete_objects(**name, Delete=keys, BypassGovernanceRetention=True)
+    assert [error["Code"] for error in response["Errors"]] == ["AccessDenied"]
     marker = other.delete_object(**at)["VersionId"]
     assert s3.get_object(**named)["Body"].read() == b"held"
     s3.delete_object(**at, VersionId=marker)

@@ -3,26 +3,15 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
 from typing import Any
 
-import pytest
-
-from tests.contract.test_iam_botocore import code_of
-from tests.fakes.s3_server import S3TestServer, listening
-
-
-@pytest.fixture(scope="module")
-def world() -> Iterator[S3TestServer]:
-    with listening(S3TestServer()) as found:
-        yield found
+from tests.fakes.s3_server import S3TestServer, error_of
 
 
 def account(world: S3TestServer, name: str) -> tuple[str, Any]:
     """Creates an account and returns its ID and an S3 client for its owner."""
-    changes = world.identity.changes
-    made = world.in_loop(changes.create_account(name, deadline=world.clock.monotonic() + 10))
-    return made.id, world.client("s3", made.access_keys[0].id, made.access_keys[0].secret)
+    account_id, key = world.create_account(name)
+    return account_id, world.client("s3", *key)
 
 
 def test_only_owning_account_manages_bucket_policy(world: S3TestServer) -> None:
@@ -41,8 +30,8 @@ def test_only_owning_account_manages_bucket_policy(world: S3TestServer) -> None:
     owner.put_bucket_policy(Bucket="shared", Policy=text)
     guest.put_object(Bucket="shared", Key="k", Body=b"x")
     for client, expected in ((guest, ("MethodNotAllowed", 405)), (stranger, ("AccessDenied", 403))):
-        assert code_of(client.get_bucket_policy, Bucket="shared") == expected
-        assert code_of(client.put_bucket_policy, Bucket="shared", Policy=text) == expected
-        assert code_of(client.delete_bucket_policy, Bucket="shared") == expected
+        assert error_of(client.get_bucket_policy, Bucket="shared") == expected
+        assert error_of(client.put_bucket_policy, Bucket="shared", Policy=text) == expected
+        assert error_of(client.delete_bucket_policy, Bucket="shared") == expected
     assert owner.get_bucket_policy(Bucket="shared")["Policy"] == text
     world.client("s3").delete_bucket_policy(Bucket="shared")  # root

@@ -64,11 +64,11 @@ def test_transition_preserves_parts_and_encryption(node: OneNode) -> None:
     s3.put_bucket_lifecycle_configuration(**at, LifecycleConfiguration={"Rules": [RULE]})
     parts = {**at, "Key": "old/parts"}
     upload = s3.create_multipart_upload(**parts, ServerSideEncryption="AES256")["UploadId"]
-    told = [
+    uploaded = [
         {"PartNumber": n, "ETag": s3.upload_part(**parts, UploadId=upload, PartNumber=n, Body=data)["ETag"]}
         for n, data in enumerate((DATA, DATA[:70_000]), start=1)
     ]  # fmt: skip
-    s3.complete_multipart_upload(**parts, UploadId=upload, MultipartUpload={"Parts": told})
+    s3.complete_multipart_upload(**parts, UploadId=upload, MultipartUpload={"Parts": uploaded})
     before = s3.head_object(**parts, PartNumber=2)
     until(node, lambda: s3.head_object(**parts).get("StorageClass") == "COLD")
     after = s3.head_object(**parts, PartNumber=2)
@@ -113,11 +113,11 @@ def test_storage_class_is_reported_and_object_can_be_restored(node: OneNode) -> 
         403,
         "InvalidObjectState",
     )
-    answer = s3.restore_object(**large, RestoreRequest=wanted)
-    assert answer["ResponseMetadata"]["HTTPStatusCode"] == 202
+    response = s3.restore_object(**large, RestoreRequest=wanted)
+    assert response["ResponseMetadata"]["HTTPStatusCode"] == 202
     until(node, lambda: "expiry-date" in s3.head_object(**large).get("Restore", ""))
-    answer = s3.restore_object(**large, RestoreRequest=wanted)
-    assert answer["ResponseMetadata"]["HTTPStatusCode"] == 200
+    response = s3.restore_object(**large, RestoreRequest=wanted)
+    assert response["ResponseMetadata"]["HTTPStatusCode"] == 200
     s3.put_object_tagging(**large, Tagging={"TagSet": [{"Key": "x", "Value": "y"}]})
     s3.copy_object(**at, Key="copy", CopySource=f"{at['Bucket']}/old/large")
     assert "StorageClass" not in s3.head_object(**at, Key="copy")

@@ -3,32 +3,23 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
-from tests.contract.test_iam_botocore import code_of
-from tests.contract.test_principals_by_id import made
-from tests.fakes.s3_server import S3TestServer, listening
+from tests.contract.test_principals_by_id import create_user
+from tests.fakes.s3_server import S3TestServer, error_of
 
 DENIED = ("AccessDenied", 403)
 HOME = "arn:aws:iam::000000000000"
 
 
-@pytest.fixture(scope="module")
-def world() -> Iterator[S3TestServer]:
-    with listening(S3TestServer()) as found:
-        assert isinstance(found, S3TestServer)
-        yield found
-
-
-class Person:
+class User:
     """A user with one inline policy that tests replace."""
 
     def __init__(self, world: S3TestServer, name: str) -> None:
         self.name, self._root = name, world.client("iam")
-        key = made(world, self._root, name)
+        key = create_user(world, self._root, name)
         self.s3, self.iam = world.client("s3", **key), world.client("iam", **key)
 
     def may(self, *actions: str, on: str = "*") -> None:
@@ -38,8 +29,8 @@ class Person:
 
 
 @pytest.fixture(scope="module")
-def ann(world: S3TestServer) -> Person:
-    return Person(world, "ann")
+def ann(world: S3TestServer) -> User:
+    return User(world, "ann")
 
 
 @pytest.mark.parametrize(
@@ -61,17 +52,17 @@ def ann(world: S3TestServer) -> Person:
     ],
 )
 def test_create_bucket_options_need_their_permissions(
-    ann: Person, asked: dict[str, Any], needed: tuple[str, ...]
+    ann: User, asked: dict[str, Any], needed: tuple[str, ...]
 ) -> None:
     bucket = {"Bucket": f"with-{'-'.join(asked).lower()}"[:50]}
     for lacking in needed:
         ann.may("s3:CreateBucket", *(action for action in needed if action != lacking))
-        assert code_of(ann.s3.create_bucket, **bucket, **asked) == DENIED, lacking
+        assert error_of(ann.s3.create_bucket, **bucket, **asked) == DENIED, lacking
     ann.may("s3:CreateBucket", *needed)
     ann.s3.create_bucket(**bucket, **asked)
 
 
-def test_creating_with_tags_needs_tag_permission(ann: Person) -> None:
+def test_creating_with_tags_needs_tag_permission(ann: User) -> None:
     tags = [{"Key": "team", "Value": "red"}]
     trust = {
         "Effect": "Allow",
@@ -84,39 +75,39 @@ def test_creating_with_tags_needs_tag_permission(ann: Person) -> None:
         (ann.iam.create_role, "Role", {"RoleName": "tagged", "AssumeRolePolicyDocument": document}),
     ):
         ann.may(f"iam:Create{kind}")
-        assert code_of(call, **given, Tags=tags) == DENIED
+        assert error_of(call, **given, Tags=tags) == DENIED
         ann.may(f"iam:Create{kind}", f"iam:Tag{kind}")
         call(**given, Tags=tags)
 
 
-def test_rename_needs_permission_for_old_and_new_arn(ann: Person) -> None:
+def test_rename_needs_permission_for_old_and_new_arn(ann: User) -> None:
     own, new = f"{HOME}:user/${{aws:username}}", f"{HOME}:user/staff/*"
     ann.may("iam:UpdateUser", on=own)
-    assert code_of(ann.iam.update_user, UserName="ann", NewUserName="root2") == DENIED
-    assert code_of(ann.iam.update_user, UserName="ann", NewPath="/staff/") == DENIED
+    assert error_of(ann.iam.update_user, UserName="ann", NewUserName="root2") == DENIED
+    assert error_of(ann.iam.update_user, UserName="ann", NewPath="/staff/") == DENIED
     ann.may("iam:UpdateUser", on=new)
-    assert code_of(ann.iam.update_user, UserName="ann", NewPath="/staff/") == DENIED
+    assert error_of(ann.iam.update_user, UserName="ann", NewPath="/staff/") == DENIED
     ann.may("iam:*Group", on=f"{HOME}:group/mine")
     ann.iam.create_group(GroupName="mine")
-    assert code_of(ann.iam.update_group, GroupName="mine", NewGroupName="other") == DENIED
+    assert error_of(ann.iam.update_group, GroupName="mine", NewGroupName="other") == DENIED
 
 
-def test_denial_does_not_reveal_key_owner(world: S3TestServer, ann: Person) -> None:
-    secret = made(world, world.client("iam"), "hidden")
+def test_denial_does_not_reveal_key_owner(world: S3TestServer, ann: User) -> None:
+    secret = create_user(world, world.client("iam"), "hidden")
     ann.may("iam:GetUser")
     with pytest.raises(Exception, match="GetAccessKeyLastUsed") as caught:
         ann.iam.get_access_key_last_used(AccessKeyId=secret["key"])
     assert "hidden" not in str(caught.value)
 
 
-def test_attributes_and_tag_count_need_their_permissions(world: S3TestServer, ann: Person) -> None:
+def test_attributes_and_tag_count_need_their_permissions(world: S3TestServer, ann: User) -> None:
     root, at = world.client("s3"), {"Bucket": "versions", "Key": "k"}
     root.create_bucket(Bucket="versions")
     root.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": "Enabled"})
     version = root.put_object(**at, Body=b"x", Tagging="open=yes&kind=a")["VersionId"]
     asked = {**at, "ObjectAttributes": ["ObjectSize"], "VersionId": version}
     ann.may("s3:GetObjectVersionAttributes", "s3:GetObject")
-    assert code_of(ann.s3.get_object_attributes, **asked) == DENIED
+    assert error_of(ann.s3.get_object_attributes, **asked) == DENIED
     ann.may("s3:GetObjectVersionAttributes", "s3:GetObjectVersion")
     assert ann.s3.get_object_attributes(**asked)["ObjectSize"] == 1
 

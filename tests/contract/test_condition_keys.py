@@ -28,13 +28,12 @@ from iam.evaluate import Request as Asked
 from iam.new_policies import parse_new
 from iam.patterns import normal_key
 from node.runtime.tls import Certificates
-from tests.contract.test_iam_botocore import code_of
 from tests.fakes.authority import Authority
-from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, error_of, listening
 
 DENIED = ("AccessDenied", 403)
 ADMIN = "arn:aws:iam::aws:policy/AdministratorAccess"
-ANYBODY = {"Effect": "Allow", "Principal": "*", "Action": ["sts:AssumeRole", "sts:TagSession"]}
+TRUST_ALL = {"Effect": "Allow", "Principal": "*", "Action": ["sts:AssumeRole", "sts:TagSession"]}
 
 
 class Clients:
@@ -74,7 +73,6 @@ class Clients:
 def clients(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clients]:
     authority = Authority(tmp_path_factory.mktemp("tls"))
     with listening(S3TestServer(), Certificates(authority.files()).context) as world:
-        assert isinstance(world, S3TestServer)
         yield Clients(world, authority.ca)
 
 
@@ -118,7 +116,7 @@ def identities(clients: Clients) -> None:
     iam.create_user(UserName="new", PermissionsBoundary=ADMIN, Tags=tags)
     iam.attach_user_policy(UserName="new", PolicyArn=ADMIN)
     iam.untag_user(UserName="new", TagKeys=["team"])
-    trust = json.dumps({"Version": "2012-10-17", "Statement": ANYBODY})
+    trust = json.dumps({"Version": "2012-10-17", "Statement": TRUST_ALL})
     role = iam.create_role(RoleName="app", AssumeRolePolicyDocument=trust, Tags=tags)["Role"]["Arn"]
     iam.attach_role_policy(RoleName="app", PolicyArn=ADMIN)
     given = sts.assume_role(
@@ -155,7 +153,7 @@ def test_every_key_of_the_table_is_set(clients: Clients, monkeypatch: pytest.Mon
     identities(clients)
     table = {key for key, setter in CONDITION_KEYS.items() if setter is not SetBy.NOBODY}
     assert table - seen - ELSEWHERE == set()
-    assert seen <= set(CONDITION_KEYS), "nobody could name it"
+    assert seen <= set(CONDITION_KEYS), "no policy could name this key"
 
 
 def test_deny_on_unsupported_key_is_rejected() -> None:
@@ -204,7 +202,7 @@ def test_retention_conditions(
         )
 
     for ask in (keep, write):
-        assert code_of(ask, days=denied) == DENIED
+        assert error_of(ask, days=denied) == DENIED
         if allowed is not None:
             ask(allowed)
 
@@ -224,7 +222,7 @@ def test_legal_hold_account_and_tls_conditions(clients: Clients) -> None:
     root.put_object(**name, Body=b"x")
     deny(root, "held", {"StringEquals": {"s3:object-lock-legal-hold": "ON"}})
     held = {"LegalHold": {"Status": "ON"}}
-    assert code_of(clients.s3.put_object_legal_hold, **name, **held) == DENIED
+    assert error_of(clients.s3.put_object_legal_hold, **name, **held) == DENIED
     clients.s3.put_object_legal_hold(**name, LegalHold={"Status": "OFF"})
     for key, value in (
         ("aws:ResourceAccount", "000000000000"),
@@ -233,7 +231,7 @@ def test_legal_hold_account_and_tls_conditions(clients: Clients) -> None:
         ("aws:ViaAWSService", "false"),
     ):
         deny(root, "held", {"StringEquals": {key: value}})
-        assert code_of(clients.s3.get_object, **name) == DENIED, key
+        assert error_of(clients.s3.get_object, **name) == DENIED, key
         deny(root, "held", {"StringEquals": {key: "other"}})
         clients.s3.get_object(**name)
 
@@ -248,5 +246,5 @@ def test_copy_source_condition_is_normalized(clients: Clients) -> None:
         "/sources/secret",
         "sources/secret?versionId=null",
     ):
-        found = code_of(clients.s3.copy_object, Bucket="sources", Key="k", CopySource=source)
+        found = error_of(clients.s3.copy_object, Bucket="sources", Key="k", CopySource=source)
         assert found == DENIED, source

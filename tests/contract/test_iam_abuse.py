@@ -16,7 +16,6 @@ from urllib.parse import urlencode
 import pytest
 
 from iam.signer import sign_headers
-from node import limits
 from node.guard.policy import ADMIN
 from node.iam_api.actions import ACTIONS, VERSIONS
 from node.iam_api.types import Action
@@ -68,12 +67,12 @@ WRONG_FORMS = (
 )  # fmt: skip
 
 
-class Asker:
+class IamClient:
     """Signs requests, passes them to the ASGI application and records the responses."""
 
     def __init__(self, world: S3TestServer) -> None:
         self.world = world
-        self.said: list[str] = []
+        self.responses: list[str] = []
         self.secrets: set[str] = {ROOT_SECRET}
 
     async def ask(
@@ -117,17 +116,16 @@ class Asker:
 
         await self.world.app(scope, receive, send)
         status, text = sent[0]["status"], sent[1]["body"].decode()
-        self.said.append(text)
+        self.responses.append(text)
         for name in ("SecretAccessKey", "SessionToken"):
             self.secrets.update(re.findall(f"<{name}>(.*?)</{name}>", text))
         return status, text
 
 
 @pytest.fixture
-async def asker(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Asker]:
-    monkeypatch.setattr(limits, "IDENTITY_READ_MIN_INTERVAL_S", 0.0)
+async def client() -> AsyncIterator[IamClient]:
     world = S3TestServer()
-    found = Asker(world)
+    found = IamClient(world)
     for action, *names in (
         ("CreateUser", "UserName"),
         ("CreateGroup", "GroupName"),
@@ -137,8 +135,8 @@ async def asker(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Asker]:
         status, text = await found.ask("iam", form_of(ACTIONS[action], {n: GOOD[n] for n in names}))
         assert status == 200, text
     yield found
-    unforeseen = [line for line in world.logged if line["event"] == "unexpected error"]
-    assert not unforeseen, unforeseen[:3]
+    unexpected = [line for line in world.logged if line["event"] == "unexpected error"]
+    assert not unexpected, unexpected[:3]
 
 
 def form_of(row: Action, given: dict[str, str]) -> bytes:
@@ -155,7 +153,7 @@ def good(row: Action) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("name", ACTIONS)
-async def test_invalid_parameters_cause_no_server_error(name: str, asker: Asker) -> None:
+async def test_invalid_parameters_cause_no_server_error(name: str, client: IamClient) -> None:
     row = ACTIONS[name]
     base = good(row)
     forms = [form_of(row, base)]
@@ -166,51 +164,53 @@ async def test_invalid_parameters_cause_no_server_error(name: str, asker: Asker)
             forms += [form_of(row, {**rest, shape: value}) for value in WRONG_VALUES]
         forms.append(form_of(row, {**rest, f"{parameter}.member.2": "x", f"{parameter}.x": "y"}))
     for form in forms:
-        status, text = await asker.ask(row.service, form)
+        status, text = await client.ask(row.service, form)
         assert status != 500, (form[:300], text)
         assert status == 200 or "<Code>" in text
 
 
 @pytest.mark.parametrize("form", WRONG_FORMS, ids=range(len(WRONG_FORMS)))
-async def test_malformed_form_is_a_client_error(form: bytes, asker: Asker) -> None:
-    status, text = await asker.ask("iam", form)
+async def test_malformed_form_is_a_client_error(form: bytes, client: IamClient) -> None:
+    status, text = await client.ask("iam", form)
     assert 400 <= status < 500, text
 
 
-async def test_simulation_rejects_tag_key_without_name(asker: Asker) -> None:
+async def test_simulation_rejects_tag_key_without_name(client: IamClient) -> None:
     entry = {
         "ContextEntries.member.1.ContextKeyName": "s3:ExistingObjectTag/",
         "ContextEntries.member.1.ContextKeyValues.member.1": "x",
     }
     row = ACTIONS["SimulatePrincipalPolicy"]
-    status, text = await asker.ask("iam", form_of(row, {**good(row), **entry}))
+    status, text = await client.ask("iam", form_of(row, {**good(row), **entry}))
     assert (status, "there is no condition key" in text) == (400, True)
 
 
-async def test_no_secret_is_in_logs_errors_or_metrics(asker: Asker) -> None:
-    status, text = await asker.ask("iam", form_of(ACTIONS["CreateAccessKey"], {"UserName": "ann"}))
+async def test_no_secret_is_in_logs_errors_or_metrics(client: IamClient) -> None:
+    status, text = await client.ask("iam", form_of(ACTIONS["CreateAccessKey"], {"UserName": "ann"}))
     assert status == 200
     key = text.partition("<AccessKeyId>")[2].partition("<")[0]
     secret = text.partition("<SecretAccessKey>")[2].partition("<")[0]
-    first = len(asker.said)
+    first = len(client.responses)
     session = form_of(ACTIONS["GetSessionToken"], {})
-    assert (await asker.ask("sts", session, key=key, secret=secret))[0] == 200
-    assert (await asker.ask("sts", session, key=key, secret=secret[::-1]))[0] == 403
-    assert (await asker.ask("sts", session, key="HFNOBODY", secret=secret))[0] == 403
+    assert (await client.ask("sts", session, key=key, secret=secret))[0] == 200
+    assert (await client.ask("sts", session, key=key, secret=secret[::-1]))[0] == 403
+    assert (await client.ask("sts", session, key="HFNOBODY", secret=secret))[0] == 403
     for name in ("ListAccessKeys", "GetUser", "DeleteUser", "CreateUser"):
-        await asker.ask("iam", form_of(ACTIONS[name], {"UserName": "ann"}))
-    asker.world.identities.store.reachable = False
-    await asker.ask("iam", form_of(ACTIONS["CreateAccessKey"], {"UserName": "ann"}))
-    assert len(asker.secrets) == 4  # root's secret, the key's, the session's, and the session token
-    told = [text for text in asker.said[first:] if "<Credentials>" not in text]
-    world = asker.world
-    everywhere = "\n".join((*told, repr(world.logged), str(world.metrics.requests)))
+        await client.ask("iam", form_of(ACTIONS[name], {"UserName": "ann"}))
+    client.world.identities.store.reachable = False
+    await client.ask("iam", form_of(ACTIONS["CreateAccessKey"], {"UserName": "ann"}))
+    assert (
+        len(client.secrets) == 4
+    )  # root's secret, the key's, the session's, and the session token
+    reported = [text for text in client.responses[first:] if "<Credentials>" not in text]
+    world = client.world
+    everywhere = "\n".join((*reported, repr(world.logged), str(world.metrics.requests)))
     known = world.identities.node(1).replica.known
     everywhere += repr(known) + repr(vars(world.identity)) + repr(vars(world.identity.sessions))
-    assert not [secret for secret in asker.secrets if secret in everywhere]
+    assert not [secret for secret in client.secrets if secret in everywhere]
 
 
-async def test_endless_body_times_out(asker: Asker, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_endless_body_times_out(client: IamClient, monkeypatch: pytest.MonkeyPatch) -> None:
     """A client that sends its body slowly holds an admission slot only until the request times out."""
     monkeypatch.setitem(ADMIN, "query", replace(ADMIN["query"], attempt_s=0.05, total_s=0.05))
     sent: list[Any] = []
@@ -226,47 +226,48 @@ async def test_endless_body_times_out(asker: Asker, monkeypatch: pytest.MonkeyPa
         "type": "http", "method": "POST", "path": "/", "raw_path": b"/", "query_string": b"", "scheme": "http",
         "client": ("127.0.0.1", 1), "headers": [(b"content-type", b"application/x-www-form-urlencoded")],
     }  # fmt: skip
-    await asyncio.wait_for(asker.world.app(scope, drip, send), 30)
+    await asyncio.wait_for(client.world.app(scope, drip, send), 30)
     assert sent[0]["status"] == 503
 
 
 @pytest.mark.parametrize("name", [row.name for row in ACTIONS.values() if row.signed])
-async def test_unauthorized_request_is_rejected(name: str, asker: Asker) -> None:
+async def test_unauthorized_request_is_rejected(name: str, client: IamClient) -> None:
     """Covers no signature, a wrong secret, body, region or service, clock skew, expiry and missing permission."""
     row = ACTIONS[name]
     form, other = form_of(row, good(row)), "sts" if row.service == "iam" else "iam"
-    status, text = await asker.ask("iam", form_of(ACTIONS["CreateAccessKey"], {"UserName": "ann"}))
+    status, text = await client.ask("iam", form_of(ACTIONS["CreateAccessKey"], {"UserName": "ann"}))
     key, secret = (
         re.search(f"<{element}>(.*?)</{element}>", text)[1]  # type: ignore[index]
         for element in ("AccessKeyId", "SecretAccessKey")
     )
-    session, token = await asker.world.identity.sessions.of_caller(
-        (
-            await asker.world.identity.credential(key, deadline=asker.world.clock.monotonic() + 5)
-        ).caller,
+    session, token = await client.world.identity.sessions.of_caller(
+        (await client.world.identity.credential(key, deadline=client.world.deadline())).caller,
         -1,
-        deadline=asker.world.clock.monotonic() + 5,
+        deadline=client.world.deadline(),
     )
     ended = {"key": session.access_key_id, "secret": session.secret, "token": token}
-    for expected, answer in (
-        ("MissingAuthenticationToken", await asker.ask(row.service, form, anonymous=True)),
-        ("SignatureDoesNotMatch", await asker.ask(row.service, form, key=key, secret=secret[::-1])),
-        ("InvalidClientTokenId", await asker.ask(row.service, form, key="HFNOBODY")),
-        ("SignatureDoesNotMatch", await asker.ask(row.service, form, late_s=960)),
-        ("SignatureDoesNotMatch", await asker.ask(row.service, form, late_s=-960)),
-        ("SignatureDoesNotMatch", await asker.ask(row.service, form, signed=form + b"&x=y")),
-        ("IncompleteSignature", await asker.ask(row.service, form, region="eu-west-9")),
-        ("IncompleteSignature", await asker.ask(other, form)),
-        ("ExpiredToken", await asker.ask(row.service, form, **ended)),
+    for expected, response in (
+        ("MissingAuthenticationToken", await client.ask(row.service, form, anonymous=True)),
+        (
+            "SignatureDoesNotMatch",
+            await client.ask(row.service, form, key=key, secret=secret[::-1]),
+        ),
+        ("InvalidClientTokenId", await client.ask(row.service, form, key="HFNOBODY")),
+        ("SignatureDoesNotMatch", await client.ask(row.service, form, late_s=960)),
+        ("SignatureDoesNotMatch", await client.ask(row.service, form, late_s=-960)),
+        ("SignatureDoesNotMatch", await client.ask(row.service, form, signed=form + b"&x=y")),
+        ("IncompleteSignature", await client.ask(row.service, form, region="eu-west-9")),
+        ("IncompleteSignature", await client.ask(other, form)),
+        ("ExpiredToken", await client.ask(row.service, form, **ended)),
         (
             "InvalidClientTokenId",
-            await asker.ask(row.service, form, **{**ended, "token": token[1:]}),
+            await client.ask(row.service, form, **{**ended, "token": token[1:]}),
         ),
         *(
-            [("AccessDenied", await asker.ask(row.service, form, key=key, secret=secret))]
+            [("AccessDenied", await client.ask(row.service, form, key=key, secret=secret))]
             if not row.free
             else []
         ),
     ):
-        status, text = answer
+        status, text = response
         assert f"<Code>{expected}</Code>" in text and status in (400, 403), (expected, text)

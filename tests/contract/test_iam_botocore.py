@@ -5,12 +5,11 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-import botocore.session
 import pytest
 from botocore.exceptions import ClientError
 
@@ -20,10 +19,11 @@ from node.iam_api.actions import ACTIONS, VERSIONS
 from node.iam_api.errors import Refused
 from node.iam_api.parameters import READERS
 from node.iam_api.responses import Entries
-from tests.fakes.s3_server import S3TestServer, listening
+from tests.fakes.response_schema import service_model
+from tests.fakes.s3_server import S3TestServer, error_of, listening
 from tests.unit.identity_world import REGION
 
-MODELS = {name: botocore.session.get_session().get_service_model(name) for name in VERSIONS}
+MODELS = {name: service_model(name) for name in VERSIONS}
 ACCOUNT = "000000000000"
 
 
@@ -41,13 +41,6 @@ def document(action: str | list[str], resource: str = "*", effect: str = "Allow"
 def trust(principal: object, action: str | list[str] = "sts:AssumeRole", **more: object) -> str:
     statement = {"Effect": "Allow", "Principal": principal, "Action": action, **more}
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
-
-
-def code_of(ask: Callable[..., object], **given: object) -> tuple[str, int]:
-    with pytest.raises(ClientError) as caught:
-        ask(**given)
-    answer = caught.value.response
-    return answer["Error"]["Code"], answer["ResponseMetadata"]["HTTPStatusCode"]
 
 
 def check_shape(value: Any, shape: Any, where: str) -> None:
@@ -69,7 +62,7 @@ def check_shape(value: Any, shape: Any, where: str) -> None:
 
 
 @contextmanager
-def checked_answers() -> Iterator[set[str]]:
+def checked_responses() -> Iterator[set[str]]:
     """Checks every response against the model. Yields the set of actions that were called."""
     write = responses.document
     asked: set[str] = set()
@@ -89,12 +82,14 @@ def checked_answers() -> Iterator[set[str]]:
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[S3TestServer]:
-    with checked_answers() as asked, listening(S3TestServer()) as found:
+    with checked_responses() as asked, listening(S3TestServer()) as found:
         yield found
     elsewhere = {name for name in ACTIONS if "MFA" in name or "WebIdentity" in name}
     elsewhere |= {"GetLoginProfile", "DeleteLoginProfile"}  # login profiles never exist
     missed = set(ACTIONS) - asked - elsewhere  # test_sts_sessions.py covers `elsewhere`
-    assert not missed or len(asked) < 20, f"no story asks {missed}"  # few calls: not all tests ran
+    assert not missed or len(asked) < 20, (
+        f"no scenario calls {missed}"
+    )  # few calls: not all tests ran
 
 
 @pytest.fixture
@@ -155,7 +150,7 @@ def test_users_and_access_keys(world: S3TestServer, iam: Any) -> None:
     made = iam.create_user(UserName="ann", Path="/staff/")["User"]
     assert made["Arn"] == f"arn:aws:iam::{ACCOUNT}:user/staff/ann"
     assert iam.get_user(UserName="ann")["User"] == made
-    assert code_of(iam.create_user, UserName="ann") == ("EntityAlreadyExists", 409)
+    assert error_of(iam.create_user, UserName="ann") == ("EntityAlreadyExists", 409)
     iam.update_user(UserName="ann", NewPath="/staff/", NewUserName="ann")
     assert iam.get_user(UserName="ann")["User"] == made
     assert [u["UserName"] for u in iam.list_users(PathPrefix="/staff/")["Users"]] == ["ann"]
@@ -175,7 +170,7 @@ def test_users_and_access_keys(world: S3TestServer, iam: Any) -> None:
     assert abs(used["LastUsedDate"].timestamp() - time.time()) < 120
     other = iam.get_access_key_last_used(AccessKeyId=keys[1]["AccessKeyId"])
     assert "LastUsedDate" not in other["AccessKeyLastUsed"]
-    assert code_of(iam.get_access_key_last_used, AccessKeyId="AKIANOBODYHASTHIS") == (
+    assert error_of(iam.get_access_key_last_used, AccessKeyId="AKIANOBODYHASTHIS") == (
         "NoSuchEntity",
         404,
     )
@@ -184,16 +179,16 @@ def test_users_and_access_keys(world: S3TestServer, iam: Any) -> None:
     again = [session[name] for name in ("AccessKeyId", "SecretAccessKey", "SessionToken")]
     assert world.client("sts", *again).get_caller_identity()["UserId"] == made["UserId"]
     iam.update_access_key(UserName="ann", AccessKeyId=first, Status="Inactive")
-    assert code_of(ann.get_caller_identity) == ("InvalidClientTokenId", 403)
-    assert code_of(iam.delete_user, UserName="ann") == ("DeleteConflict", 409)
+    assert error_of(ann.get_caller_identity) == ("InvalidClientTokenId", 403)
+    assert error_of(iam.delete_user, UserName="ann") == ("DeleteConflict", 409)
     for key in keys:
         iam.delete_access_key(UserName="ann", AccessKeyId=key["AccessKeyId"])
-    assert code_of(iam.delete_access_key, UserName="ann", AccessKeyId=first) == (
+    assert error_of(iam.delete_access_key, UserName="ann", AccessKeyId=first) == (
         "NoSuchEntity",
         404,
     )
     iam.delete_user(UserName="ann")
-    assert code_of(iam.get_user, UserName="ann") == ("NoSuchEntity", 404)
+    assert error_of(iam.get_user, UserName="ann") == ("NoSuchEntity", 404)
     assert iam.get_user()["User"]["Arn"] == f"arn:aws:iam::{ACCOUNT}:root"
 
 
@@ -208,7 +203,7 @@ def test_list_pagination(iam: Any) -> None:
     )
     assert [len(page["Users"]) for page in pages] == [3, 3, 1]
     assert [user["UserName"] for page in pages for user in page["Users"]] == names
-    assert code_of(iam.list_users, Marker="no marker") == ("ValidationError", 400)
+    assert error_of(iam.list_users, Marker="no marker") == ("ValidationError", 400)
     for name in names:
         iam.delete_user(UserName=name)
 
@@ -224,7 +219,7 @@ def test_group_policies_apply_to_members(world: S3TestServer, iam: Any) -> None:
     assert "readers" in [g["GroupName"] for g in iam.list_groups()["Groups"]]
     key = iam.create_access_key(UserName="bob")["AccessKey"]
     s3 = world.client("s3", key["AccessKeyId"], key["SecretAccessKey"])
-    assert code_of(s3.list_buckets) == ("AccessDenied", 403)
+    assert error_of(s3.list_buckets) == ("AccessDenied", 403)
     arn = "arn:aws:iam::aws:policy/AmazonS3ReadOnlyAccess"
     iam.attach_group_policy(GroupName="readers", PolicyArn=arn)
     s3.list_buckets()
@@ -235,14 +230,14 @@ def test_group_policies_apply_to_members(world: S3TestServer, iam: Any) -> None:
     iam.put_group_policy(
         GroupName="readers", PolicyName="no", PolicyDocument=document("s3:*", effect="Deny")
     )
-    assert code_of(s3.list_buckets) == ("AccessDenied", 403), "an explicit deny wins"
+    assert error_of(s3.list_buckets) == ("AccessDenied", 403), "an explicit deny wins"
     assert iam.list_group_policies(GroupName="readers")["PolicyNames"] == ["no"]
     kept = iam.get_group_policy(GroupName="readers", PolicyName="no")["PolicyDocument"]
     assert kept == json.loads(document("s3:*", effect="Deny"))
-    assert code_of(iam.delete_group, GroupName="readers") == ("DeleteConflict", 409)
+    assert error_of(iam.delete_group, GroupName="readers") == ("DeleteConflict", 409)
     iam.delete_group_policy(GroupName="readers", PolicyName="no")
     iam.detach_group_policy(GroupName="readers", PolicyArn=arn)
-    assert code_of(iam.detach_group_policy, GroupName="readers", PolicyArn=arn) == (
+    assert error_of(iam.detach_group_policy, GroupName="readers", PolicyArn=arn) == (
         "NoSuchEntity",
         404,
     )
@@ -255,8 +250,8 @@ def test_group_policies_apply_to_members(world: S3TestServer, iam: Any) -> None:
 def test_renamed_user_keeps_keys_groups_and_buckets(world: S3TestServer, iam: Any) -> None:
     made = iam.create_user(UserName="mary")["User"]
     iam.put_user_policy(UserName="mary", PolicyName="s3", PolicyDocument=document("s3:*"))
-    iam.create_group(GroupName="crew")
-    iam.add_user_to_group(GroupName="crew", UserName="mary")
+    iam.create_group(GroupName="staff")
+    iam.add_user_to_group(GroupName="staff", UserName="mary")
     key = iam.create_access_key(UserName="mary")["AccessKey"]
     s3 = world.client("s3", key["AccessKeyId"], key["SecretAccessKey"])
     s3.create_bucket(Bucket="of-mary", ObjectOwnership="ObjectWriter")
@@ -269,18 +264,18 @@ def test_renamed_user_keeps_keys_groups_and_buckets(world: S3TestServer, iam: An
     s3.put_object(Bucket="of-mary", Key="k")  # allowed only by the bucket's ACL
     other = iam.create_user(UserName="mary")["User"]  # reuses the name but inherits nothing
     assert other["UserId"] != made["UserId"]
-    assert code_of(iam.update_user, UserName="maria", NewUserName="mary")[1] == 409
+    assert error_of(iam.update_user, UserName="maria", NewUserName="mary")[1] == 409
     iam.delete_user(UserName="mary")
     assert (
-        code_of(iam.update_user, UserName="maria", NewUserName="root")[0] == "EntityAlreadyExists"
+        error_of(iam.update_user, UserName="maria", NewUserName="root")[0] == "EntityAlreadyExists"
     )
 
-    crew = iam.get_group(GroupName="crew")
-    assert [user["UserName"] for user in crew["Users"]] == ["maria"]
-    iam.update_group(GroupName="crew", NewGroupName="team", NewPath="/staff/")
+    group = iam.get_group(GroupName="staff")
+    assert [user["UserName"] for user in group["Users"]] == ["maria"]
+    iam.update_group(GroupName="staff", NewGroupName="team", NewPath="/staff/")
     team = iam.get_group(GroupName="team")["Group"]
     assert team["Arn"] == f"arn:aws:iam::{ACCOUNT}:group/staff/team"
-    assert team["GroupId"] == crew["Group"]["GroupId"]
+    assert team["GroupId"] == group["Group"]["GroupId"]
     iam.update_user(UserName="maria", NewUserName="mary")
     iam.remove_user_from_group(GroupName="team", UserName="mary")
     iam.delete_group(GroupName="team")
@@ -291,7 +286,7 @@ def test_renamed_user_keeps_keys_groups_and_buckets(world: S3TestServer, iam: An
     found = iam.list_service_specific_credentials(UserName="mary")
     assert found["ServiceSpecificCredentials"] == []
     for ask in (iam.get_login_profile, iam.delete_login_profile):
-        assert code_of(ask, UserName="mary") == ("NoSuchEntity", 404)
+        assert error_of(ask, UserName="mary") == ("NoSuchEntity", 404)
     iam.delete_access_key(UserName="mary", AccessKeyId=key["AccessKeyId"])
     iam.delete_user(UserName="mary")
 
@@ -308,7 +303,7 @@ def test_managed_policies_and_their_versions(iam: Any) -> None:
     assert {v["VersionId"]: v["IsDefaultVersion"] for v in versions} == {"v1": False, "v2": True}
     old = iam.get_policy_version(PolicyArn=arn, VersionId="v1")["PolicyVersion"]
     assert old["Document"] == json.loads(one)
-    assert code_of(iam.delete_policy_version, PolicyArn=arn, VersionId="v2") == (
+    assert error_of(iam.delete_policy_version, PolicyArn=arn, VersionId="v2") == (
         "DeleteConflict",
         409,
     )
@@ -318,14 +313,14 @@ def test_managed_policies_and_their_versions(iam: Any) -> None:
         iam.create_policy_version(PolicyArn=arn, PolicyDocument=two)["PolicyVersion"]["VersionId"]
         == "v3"
     ), "a number is never used again"
-    assert code_of(iam.delete_policy, PolicyArn=arn) == ("DeleteConflict", 409)
+    assert error_of(iam.delete_policy, PolicyArn=arn) == ("DeleteConflict", 409)
     iam.delete_policy_version(PolicyArn=arn, VersionId="v3")
     local = iam.list_policies(Scope="Local")["Policies"]
     assert [policy["PolicyName"] for policy in local] == ["mine"]
     assert iam.list_policies(OnlyAttached=True)["Policies"] == []
     iam.create_user(UserName="eve")
     iam.attach_user_policy(UserName="eve", PolicyArn=arn)
-    assert code_of(iam.delete_policy, PolicyArn=arn) == ("DeleteConflict", 409)
+    assert error_of(iam.delete_policy, PolicyArn=arn) == ("DeleteConflict", 409)
     assert iam.list_attached_user_policies(UserName="eve")["AttachedPolicies"]
     iam.detach_user_policy(UserName="eve", PolicyArn=arn)
     iam.put_user_policy(UserName="eve", PolicyName="own", PolicyDocument=one)
@@ -337,9 +332,9 @@ def test_managed_policies_and_their_versions(iam: Any) -> None:
     iam.delete_policy(PolicyArn=arn)
     iam.delete_user(UserName="eve")
     wrong = {"PolicyName": "p", "PolicyDocument": '{"Statement": 1}'}
-    assert code_of(iam.create_policy, **wrong) == ("MalformedPolicyDocument", 400)
+    assert error_of(iam.create_policy, **wrong) == ("MalformedPolicyDocument", 400)
     built_in = "arn:aws:iam::aws:policy/AdministratorAccess"
-    assert code_of(iam.delete_policy, PolicyArn=built_in) == ("AccessDenied", 403)
+    assert error_of(iam.delete_policy, PolicyArn=built_in) == ("AccessDenied", 403)
 
 
 def test_trusted_principal_assumes_role(world: S3TestServer, iam: Any) -> None:
@@ -351,7 +346,7 @@ def test_trusted_principal_assumes_role(world: S3TestServer, iam: Any) -> None:
         RoleName="writer", AssumeRolePolicyDocument=trust({"AWS": f"arn:aws:iam::{ACCOUNT}:root"})
     )["Role"]
     asked = {"RoleArn": role["Arn"], "RoleSessionName": "job"}
-    assert code_of(sts.assume_role, **asked) == ("AccessDenied", 403), "its own policies decide"
+    assert error_of(sts.assume_role, **asked) == ("AccessDenied", 403), "its own policies decide"
     iam.update_assume_role_policy(RoleName="writer", PolicyDocument=trust({"AWS": user}))
     assert iam.get_role(RoleName="writer")["Role"]["AssumeRolePolicyDocument"] == json.loads(
         trust({"AWS": user})
@@ -369,13 +364,13 @@ def test_trusted_principal_assumes_role(world: S3TestServer, iam: Any) -> None:
     s3 = world.client("s3", *session)
     s3.create_bucket(Bucket="of-a-role")
     s3.put_object(Bucket="of-a-role", Key="k", Body=b"x")
-    assert code_of(sts.assume_role, **asked, DurationSeconds=7200) == ("ValidationError", 400)
+    assert error_of(sts.assume_role, **asked, DurationSeconds=7200) == ("ValidationError", 400)
     narrow = sts.assume_role(**asked, Policy=document("s3:GetObject"))["Credentials"]
     reader = world.client(
         "s3", narrow["AccessKeyId"], narrow["SecretAccessKey"], narrow["SessionToken"]
     )
     assert reader.get_object(Bucket="of-a-role", Key="k")["Body"].read() == b"x"
-    assert code_of(reader.put_object, Bucket="of-a-role", Key="k") == ("AccessDenied", 403)
+    assert error_of(reader.put_object, Bucket="of-a-role", Key="k") == ("AccessDenied", 403)
     assert [r["RoleName"] for r in iam.list_roles()["Roles"]] == ["writer"]
     described = iam.update_role_description(RoleName="writer", Description="writes")["Role"]
     iam.update_role(RoleName="writer", MaxSessionDuration=7200)
@@ -385,12 +380,12 @@ def test_trusted_principal_assumes_role(world: S3TestServer, iam: Any) -> None:
     iam.get_role_policy(RoleName="writer", PolicyName="s3")
     iam.list_attached_role_policies(RoleName="writer")
     iam.list_instance_profiles_for_role(RoleName="writer")
-    assert code_of(iam.delete_role, RoleName="writer") == ("DeleteConflict", 409)
+    assert error_of(iam.delete_role, RoleName="writer") == ("DeleteConflict", 409)
     iam.delete_role_policy(RoleName="writer", PolicyName="s3")
     iam.detach_role_policy(RoleName="writer", PolicyArn="arn:aws:iam::aws:policy/IAMReadOnlyAccess")
     iam.delete_role(RoleName="writer")
-    assert code_of(s3.list_buckets) == ("InvalidToken", 400), "a session ends with its role"
-    assert code_of(sts.assume_role, **asked) == ("AccessDenied", 403)
+    assert error_of(s3.list_buckets) == ("InvalidToken", 400), "a session ends with its role"
+    assert error_of(sts.assume_role, **asked) == ("AccessDenied", 403)
 
 
 def test_permissions_boundary_limits_all_grants(world: S3TestServer, iam: Any) -> None:
@@ -405,7 +400,7 @@ def test_permissions_boundary_limits_all_grants(world: S3TestServer, iam: Any) -
     keys = key["AccessKeyId"], key["SecretAccessKey"]
     s3 = world.client("s3", *keys)
     boris = s3.list_buckets()["Owner"]["ID"]
-    assert code_of(s3.create_bucket, Bucket="beyond") == ("AccessDenied", 403)
+    assert error_of(s3.create_bucket, Bucket="beyond") == ("AccessDenied", 403)
     asked = {"ActionNames": ["s3:PutObject"], "PolicySourceArn": made["Arn"]}
     (found,) = iam.simulate_principal_policy(**asked)["EvaluationResults"]
     assert found["EvalDecision"] == "implicitDeny"
@@ -428,11 +423,11 @@ def test_permissions_boundary_limits_all_grants(world: S3TestServer, iam: Any) -
         UserName="boris", PermissionsBoundary="arn:aws:iam::aws:policy/AdministratorAccess"
     )
     admin = world.client("iam", *keys)
-    assert code_of(admin.create_user, UserName="free") == ("AccessDenied", 403)
+    assert error_of(admin.create_user, UserName="free") == ("AccessDenied", 403)
     admin.create_user(UserName="held", PermissionsBoundary=limit)
     admin.put_user_policy(UserName="held", PolicyName="all", PolicyDocument=document("*"))
     admin.delete_user_policy(UserName="held", PolicyName="all")
-    assert code_of(admin.delete_user_permissions_boundary, UserName="boris") == (
+    assert error_of(admin.delete_user_permissions_boundary, UserName="boris") == (
         "AccessDenied",
         403,
     )
@@ -442,7 +437,7 @@ def test_permissions_boundary_limits_all_grants(world: S3TestServer, iam: Any) -
     root = world.client("s3")
     root.create_bucket(Bucket="by-list", ObjectOwnership="ObjectWriter")
     root.put_bucket_acl(Bucket="by-list", GrantWrite=f'id="{boris}"')
-    assert code_of(s3.put_object, Bucket="by-list", Key="k") == ("AccessDenied", 403)
+    assert error_of(s3.put_object, Bucket="by-list", Key="k") == ("AccessDenied", 403)
     iam.delete_user_permissions_boundary(UserName="boris")
     s3.put_object(Bucket="by-list", Key="k")
     assert "PermissionsBoundary" not in iam.get_user(UserName="boris")["User"]
@@ -455,7 +450,7 @@ def test_permissions_boundary_limits_all_grants(world: S3TestServer, iam: Any) -
     iam.put_role_permissions_boundary(RoleName="bound", PermissionsBoundary=limit)
     assert iam.get_role(RoleName="bound")["Role"]["PermissionsBoundary"] == shown
     none = "arn:aws:iam::aws:policy/none"
-    assert code_of(iam.create_user, UserName="x", PermissionsBoundary=none)[0] == "NoSuchEntity"
+    assert error_of(iam.create_user, UserName="x", PermissionsBoundary=none)[0] == "NoSuchEntity"
     iam.delete_role(RoleName="bound")
     iam.delete_user_policy(UserName="boris", PolicyName="all")
     iam.delete_access_key(UserName="boris", AccessKeyId=keys[0])
@@ -472,14 +467,14 @@ def test_tags_and_tag_conditions(world: S3TestServer, iam: Any) -> None:
     key = iam.create_access_key(UserName="tess")["AccessKey"]
     s3 = world.client("s3", key["AccessKeyId"], key["SecretAccessKey"])
     s3.create_bucket(Bucket="red-one")
-    assert code_of(s3.create_bucket, Bucket="blue-one") == ("AccessDenied", 403)
+    assert error_of(s3.create_bucket, Bucket="blue-one") == ("AccessDenied", 403)
     iam.tag_user(
         UserName="tess", Tags=[{"Key": "team", "Value": "blue"}, {"Key": "a", "Value": ""}]
     )
     s3.create_bucket(Bucket="blue-one")
     iam.untag_user(UserName="tess", TagKeys=["team"])
     assert iam.list_user_tags(UserName="tess")["Tags"] == [{"Key": "a", "Value": ""}]
-    assert code_of(s3.list_objects_v2, Bucket="blue-one") == ("AccessDenied", 403)
+    assert error_of(s3.list_objects_v2, Bucket="blue-one") == ("AccessDenied", 403)
 
     # Conditions can test both the request's tags and the resource's.
     asked = {"aws:RequestTag/team": "red", "iam:ResourceTag/team": "red"}
@@ -492,8 +487,8 @@ def test_tags_and_tag_conditions(world: S3TestServer, iam: Any) -> None:
             UserName="tess", PolicyName=action, PolicyDocument=json.dumps({"Statement": statement})
         )
     tess = world.client("iam", key["AccessKeyId"], key["SecretAccessKey"])
-    assert code_of(tess.tag_user, UserName="tess", Tags=[{"Key": "team", "Value": "x"}])[1] == 403
-    assert code_of(tess.untag_user, UserName="tess", TagKeys=["team"])[1] == 403
+    assert error_of(tess.tag_user, UserName="tess", Tags=[{"Key": "team", "Value": "x"}])[1] == 403
+    assert error_of(tess.untag_user, UserName="tess", TagKeys=["team"])[1] == 403
     tess.tag_user(UserName="tess", Tags=red)
     tess.untag_user(UserName="tess", TagKeys=["team"])
     for action in ("TagUser", "UntagUser"):
@@ -508,7 +503,7 @@ def test_tags_and_tag_conditions(world: S3TestServer, iam: Any) -> None:
     iam.untag_policy(PolicyArn=policy["Arn"], TagKeys=["team"])
     assert iam.list_policy_tags(PolicyArn=policy["Arn"])["Tags"] == [{"Key": "b", "Value": "c"}]
     many = [{"Key": f"k{number}", "Value": ""} for number in range(50)]
-    assert code_of(iam.tag_user, UserName="tess", Tags=many) == ("LimitExceeded", 409)
+    assert error_of(iam.tag_user, UserName="tess", Tags=many) == ("LimitExceeded", 409)
     iam.detach_user_policy(UserName="tess", PolicyArn=policy["Arn"])
     iam.delete_access_key(UserName="tess", AccessKeyId=key["AccessKeyId"])
     iam.delete_policy(PolicyArn=policy["Arn"])
@@ -533,8 +528,8 @@ def test_policy_simulation(iam: Any) -> None:
         PolicyInputList=[document("*"), document("iam:*", effect="Deny")], **asked
     )["EvaluationResults"]
     assert [each["EvalDecision"] for each in denied] == ["allowed"] * 2 + ["explicitDeny"] * 2
-    nobody = {"PolicySourceArn": f"arn:aws:iam::{ACCOUNT}:user/nobody", **asked}
-    assert code_of(iam.simulate_principal_policy, **nobody) == ("NoSuchEntity", 404)
+    anonymous = {"PolicySourceArn": f"arn:aws:iam::{ACCOUNT}:user/unknown", **asked}
+    assert error_of(iam.simulate_principal_policy, **anonymous) == ("NoSuchEntity", 404)
     iam.delete_user_policy(UserName="dora", PolicyName="home")
     iam.delete_user(UserName="dora")
 
@@ -565,7 +560,7 @@ def test_account_summary_and_alias(iam: Any) -> None:
     for alias in ("first", "second"):
         iam.create_account_alias(AccountAlias=alias)
         assert iam.list_account_aliases()["AccountAliases"] == [alias]
-    assert code_of(iam.delete_account_alias, AccountAlias="first") == ("NoSuchEntity", 404)
+    assert error_of(iam.delete_account_alias, AccountAlias="first") == ("NoSuchEntity", 404)
     iam.delete_account_alias(AccountAlias="second")
     assert iam.list_account_aliases()["AccountAliases"] == []
 
@@ -575,8 +570,8 @@ def test_actions_need_their_permission(world: S3TestServer, iam: Any) -> None:
     iam.create_user(UserName="fred")
     key = iam.create_access_key(UserName="fred")["AccessKey"]
     fred = world.client("iam", key["AccessKeyId"], key["SecretAccessKey"])
-    assert code_of(fred.create_user, UserName="x") == ("AccessDenied", 403)
-    assert code_of(fred.get_user) == ("AccessDenied", 403)
+    assert error_of(fred.create_user, UserName="x") == ("AccessDenied", 403)
+    assert error_of(fred.get_user) == ("AccessDenied", 403)
     own = f"arn:aws:iam::{ACCOUNT}:user/${{aws:username}}"
     iam.put_user_policy(
         UserName="fred",
@@ -587,11 +582,11 @@ def test_actions_need_their_permission(world: S3TestServer, iam: Any) -> None:
     second = fred.create_access_key()["AccessKey"]
     assert second["UserName"] == "fred"
     fred.delete_access_key(AccessKeyId=second["AccessKeyId"])
-    assert code_of(fred.get_user, UserName="ann") == ("AccessDenied", 403)
+    assert error_of(fred.get_user, UserName="ann") == ("AccessDenied", 403)
     wrong = world.client("iam", key["AccessKeyId"], "wrong-secret-key")
-    assert code_of(wrong.get_user) == ("SignatureDoesNotMatch", 403)
+    assert error_of(wrong.get_user) == ("SignatureDoesNotMatch", 403)
     unknown = world.client("iam", "HFNOBODY", "wrong-secret-key")
-    assert code_of(unknown.get_user) == ("InvalidClientTokenId", 403)
+    assert error_of(unknown.get_user) == ("InvalidClientTokenId", 403)
 
 
 def test_unsupported_action_or_parameter_is_named_in_error(iam: Any) -> None:

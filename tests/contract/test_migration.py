@@ -33,7 +33,7 @@ KEPT = (
 )
 
 
-class Receiving(InProcessCluster):
+class ClusterWithTargets(InProcessCluster):
     """A cluster that sends real HTTP requests to its remote targets."""
 
     replication_targets: dict[str, RemoteTargetConfig] = {}
@@ -91,7 +91,9 @@ class Operator:
         before = self.do(self.api.migration(bucket, deadline=self.by())).reports.get(task)
         if task is not Task.COPY or before is not None:
             options = MigrationTask(accept_losses=accept)
-            self.do(self.api.ask(SCOPE, self.caller(), bucket, task, options, deadline=self.by()))
+            self.do(
+                self.api.request(SCOPE, self.caller(), bucket, task, options, deadline=self.by())
+            )
         end = time.monotonic() + 60
         while True:
             assert time.monotonic() < end
@@ -107,7 +109,7 @@ class Operator:
 
 
 @pytest.fixture(autouse=True)
-def restless(monkeypatch: pytest.MonkeyPatch) -> None:
+def no_poll_delay(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.migration.worker.MIGRATION_POLL_INTERVAL_S", 0.0)
 
 
@@ -124,13 +126,13 @@ def operator(old: OneNode) -> Iterator[Operator]:
             endpoint=url, region="us-east-1", access_key=key, secret=Secret(secret)
         )
 
-    Receiving.replication_targets = {
+    ClusterWithTargets.replication_targets = {
         "old": remote(*old.keys["owner"]),
         "stranger": remote(*old.keys["other"]),
         "wrong": remote(old.keys["owner"][0], "not-the-secret"),
         "down": remote("a", "b", "http://127.0.0.1:9"),
     }
-    with running(Receiving) as one:
+    with running(ClusterWithTargets) as one:
         yield Operator(one)
 
 
@@ -194,7 +196,7 @@ def test_migration_preserves_objects_and_settings(old: OneNode, operator: Operat
     size = here.head_object(Bucket=bucket, Key="parts", PartNumber=2)["ContentLength"]
     assert size == sizes[1]
     assert here.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"] == [rule]
-    with pytest.raises(CodedError, match="nothing was compared yet"):
+    with pytest.raises(CodedError, match="no comparison"):
         operator.finish(bucket)
     report = operator.round(bucket, Task.CONTENT)
     assert (report.versions, report.different, report.failed) == (6, 0, 0), report.named
@@ -282,7 +284,7 @@ def test_a_faulty_copy_is_rewritten_after_the_migration_has_ended(
     def recheck() -> None:
         source = MigrationTask(target="old")
         operator.do(
-            operator.api.ask(
+            operator.api.request(
                 SCOPE, operator.caller(), bucket, "verify", source, deadline=operator.by()
             )
         )
@@ -312,7 +314,7 @@ def test_invalid_source_or_existing_bucket_is_rejected(old: OneNode, operator: O
         with pytest.raises(CodedError, match=text):
             operator.plan(bucket, target)
     with pytest.raises(CodedError, match="NoSuchBucket"):
-        operator.begin("nobody-made-it")
+        operator.begin("missing-bucket")
     operator.node.owner.create_bucket(Bucket=bucket)
     with pytest.raises(CodedError, match="already"):
         operator.begin(bucket)
@@ -323,7 +325,7 @@ def test_migration_is_refused_while_an_older_node_runs(old: OneNode, operator: O
     bucket = old.bucket(("k",))
     operator.behind = ("node3:9002",)
     try:
-        with pytest.raises(NodesTooOld, match=r"feature level 3, which node3:9002 lack"):
+        with pytest.raises(NodesTooOld, match=r"feature level 3.*node3:9002"):
             operator.begin(bucket)
     finally:
         operator.behind = ()

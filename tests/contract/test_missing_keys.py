@@ -10,7 +10,7 @@ import pytest
 
 from node.s3.operations.table import IMPLEMENTED
 from node.s3.types import Level, Operation
-from tests.contract.test_s3_unauthorized import Keys, Stage
+from tests.contract.test_s3_unauthorized import Keys, Setup
 from tests.fakes.invalid_requests import BUCKET, RawClient, good, ids
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
 
@@ -20,30 +20,28 @@ OLD = (("versionId", "null"),)
 
 
 @pytest.fixture(scope="module")
-def stage() -> Iterator[Stage]:
+def setup() -> Iterator[Setup]:
     """`guest` has every S3 permission except listing."""
     world = S3TestServer()
     with listening(world):
-        asker = RawClient("127.0.0.1", world.port, ROOT, ROOT_SECRET)
+        client = RawClient("127.0.0.1", world.port, ROOT, ROOT_SECRET)
         iam = world.client("iam")
-        iam.create_user(UserName="guest")
+        guest = Keys(key=world.guest_key[0], secret=world.guest_key[1])
         rules = [
             {"Effect": "Allow", "Action": "s3:*", "Resource": "*"},
             {"Effect": "Deny", "Action": "s3:ListBucket*", "Resource": "*"},
         ]
         document = json.dumps({"Version": "2012-10-17", "Statement": rules})
         iam.put_user_policy(UserName="guest", PolicyName="blind", PolicyDocument=document)
-        made = iam.create_access_key(UserName="guest")["AccessKey"]
-        guest = Keys(key=made["AccessKeyId"], secret=made["SecretAccessKey"])
-        yield Stage(asker, asker.prepare(), guest=guest, ended=guest)
+        yield Setup(client, client.prepare(), guest=guest, ended=guest)
 
 
 @pytest.mark.parametrize("row", ASKED, ids=ids)
 @pytest.mark.parametrize("more", [(), OLD, (("if-match", '"a"'),)])
 def test_missing_key_is_not_revealed(
-    row: Operation, more: tuple[tuple[str, str], ...], stage: Stage
+    row: Operation, more: tuple[tuple[str, str], ...], setup: Setup
 ) -> None:
-    case, of_version = good(row, stage.upload), more == OLD
+    case, of_version = good(row, setup.upload), more == OLD
     if row.name in ("CopyObject", "UploadPartCopy"):  # the source is the missing key
         headers = tuple(pair for pair in case.headers if pair[0] != "x-amz-copy-source")
         source = f"{MISSING}?versionId=null" if of_version else MISSING
@@ -54,8 +52,8 @@ def test_missing_key_is_not_revealed(
         case = replace(case, path=MISSING, query=(*case.query, *more))
     else:
         case = replace(case, path=MISSING, headers=(*case.headers, *more))
-    answer = stage.asker.ask(stage.signed(case, stage.guest))
-    assert answer is not None
+    response = setup.client.ask(setup.signed(case, setup.guest))
+    assert response is not None
     uploads = ("UploadPart", "CompleteMultipartUpload", "AbortMultipartUpload", "ListParts")
-    if answer.status == 404:  # reveals only that the secret upload ID is unknown
-        assert row.name in uploads and answer.code == "NoSuchUpload", answer
+    if response.status == 404:  # reveals only that the secret upload ID is unknown
+        assert row.name in uploads and response.code == "NoSuchUpload", response

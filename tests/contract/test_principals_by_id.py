@@ -3,25 +3,16 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
 from iam.model import canonical_id
 from node.s3.authorization.principals import PrincipalIdBackfill
-from tests.contract.test_iam_botocore import code_of
-from tests.fakes.s3_server import S3TestServer, listening
+from tests.fakes.s3_server import S3TestServer, error_of
 
 ANN = "arn:aws:iam::000000000000:user/ann"
 DENIED = ("AccessDenied", 403)
-
-
-@pytest.fixture(scope="module")
-def world() -> Iterator[S3TestServer]:
-    with listening(S3TestServer()) as found:
-        assert isinstance(found, S3TestServer)
-        yield found
 
 
 @pytest.fixture
@@ -29,14 +20,14 @@ def iam(world: S3TestServer) -> Any:
     return world.client("iam")
 
 
-def made(world: S3TestServer, iam: Any, name: str) -> dict[str, str]:
+def create_user(world: S3TestServer, iam: Any, name: str) -> dict[str, str]:
     """Creates a user and returns the credentials as arguments for `client`."""
     iam.create_user(UserName=name)
     key = iam.create_access_key(UserName=name)["AccessKey"]
     return {"key": key["AccessKeyId"], "secret": key["SecretAccessKey"]}
 
 
-def removed(iam: Any, name: str) -> None:
+def delete_user(iam: Any, name: str) -> None:
     for key in iam.list_access_keys(UserName=name)["AccessKeyMetadata"]:
         iam.delete_access_key(UserName=name, AccessKeyId=key["AccessKeyId"])
     iam.delete_user(UserName=name)
@@ -60,9 +51,9 @@ def bucket(world: S3TestServer, request: pytest.FixtureRequest) -> str:
 
 def test_bucket_policy_follows_user_id(world: S3TestServer, iam: Any, bucket: str) -> None:
     s3, name = world.client("s3"), {"Bucket": bucket, "Key": "k"}
-    missing = code_of(s3.put_bucket_policy, Bucket=bucket, Policy=reading(bucket, ANN))
+    missing = error_of(s3.put_bucket_policy, Bucket=bucket, Policy=reading(bucket, ANN))
     assert missing == ("MalformedPolicy", 400)
-    first = made(world, iam, "ann")
+    first = create_user(world, iam, "ann")
     s3.put_bucket_policy(Bucket=bucket, Policy=reading(bucket, ANN))
     assert s3.get_bucket_policy(Bucket=bucket)["Policy"] == reading(bucket, ANN)
     assert world.client("s3", **first).get_object(**name)["Body"].read() == b"secret"
@@ -71,42 +62,42 @@ def test_bucket_policy_follows_user_id(world: S3TestServer, iam: Any, bucket: st
     assert world.client("s3", **first).get_object(**name)["Body"].read() == b"secret"
     assert "user/staff/anna" in s3.get_bucket_policy(Bucket=bucket)["Policy"]
 
-    removed(iam, "anna")
+    delete_user(iam, "anna")
     assert '"AIDA' in s3.get_bucket_policy(Bucket=bucket)["Policy"]
-    again = made(world, iam, "anna")
-    assert code_of(world.client("s3", **again).get_object, **name) == DENIED
-    removed(iam, "anna")
+    again = create_user(world, iam, "anna")
+    assert error_of(world.client("s3", **again).get_object, **name) == DENIED
+    delete_user(iam, "anna")
 
 
 def test_policy_stored_by_name_is_converted_on_read(
     world: S3TestServer, iam: Any, bucket: str
 ) -> None:
-    first = made(world, iam, "ann")
+    first = create_user(world, iam, "ann")
 
     def by_name(settings: dict[str, str]) -> None:
         """Replaces the policy as an older node would, leaving the previous policy's principal IDs."""
         settings["policy"] = reading(bucket, ANN)
 
     async def store() -> None:
-        deadline = world.clock.monotonic() + 10
+        deadline = world.deadline()
         await world.store.configure_bucket(bucket, by_name, deadline=deadline)
 
     world.client("s3").put_bucket_policy(Bucket=bucket, Policy=reading(bucket, "*"))
     world.in_loop(store())
     name = {"Bucket": bucket, "Key": "k"}
     assert world.client("s3", **first).get_object(**name)["Body"].read() == b"secret"
-    removed(iam, "ann")
-    again = made(world, iam, "ann")
-    assert code_of(world.client("s3", **again).get_object, **name) == DENIED
-    removed(iam, "ann")
+    delete_user(iam, "ann")
+    again = create_user(world, iam, "ann")
+    assert error_of(world.client("s3", **again).get_object, **name) == DENIED
+    delete_user(iam, "ann")
 
 
 def test_backfill_converts_unread_policies(world: S3TestServer, iam: Any, bucket: str) -> None:
-    made(world, iam, "ann")
+    create_user(world, iam, "ann")
     conversion = PrincipalIdBackfill(world.store, world.identity)
 
     async def upgrade() -> None:
-        deadline = world.clock.monotonic() + 10
+        deadline = world.deadline()
         policy = {"policy": reading(bucket, ANN)}
         await world.store.configure_bucket(bucket, lambda s: s.update(policy), deadline=deadline)
         assert conversion.is_due()
@@ -114,43 +105,43 @@ def test_backfill_converts_unread_policies(world: S3TestServer, iam: Any, bucket
 
     world.in_loop(upgrade())
     assert not conversion.is_due()
-    removed(iam, "ann")
-    again = made(world, iam, "ann")
+    delete_user(iam, "ann")
+    again = create_user(world, iam, "ann")
     name = {"Bucket": bucket, "Key": "k"}
-    assert code_of(world.client("s3", **again).get_object, **name) == DENIED
-    removed(iam, "ann")
+    assert error_of(world.client("s3", **again).get_object, **name) == DENIED
+    delete_user(iam, "ann")
 
 
 def test_trust_policy_follows_user_id(world: S3TestServer, iam: Any) -> None:
     statement = {"Effect": "Allow", "Principal": {"AWS": ANN}, "Action": "sts:AssumeRole"}
     trust = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
     role = {"RoleName": "backup", "AssumeRolePolicyDocument": trust}
-    assert code_of(iam.create_role, **role) == ("MalformedPolicyDocument", 400)
-    first = made(world, iam, "ann")
+    assert error_of(iam.create_role, **role) == ("MalformedPolicyDocument", 400)
+    first = create_user(world, iam, "ann")
     arn = iam.create_role(**role)["Role"]["Arn"]
     asked = {"RoleArn": arn, "RoleSessionName": "nightly"}
     world.client("sts", **first).assume_role(**asked)
-    removed(iam, "ann")
-    again = made(world, iam, "ann")
-    assert code_of(world.client("sts", **again).assume_role, **asked) == DENIED
+    delete_user(iam, "ann")
+    again = create_user(world, iam, "ann")
+    assert error_of(world.client("sts", **again).assume_role, **asked) == DENIED
     shown = iam.get_role(RoleName="backup")["Role"]["AssumeRolePolicyDocument"]
     assert shown["Statement"][0]["Principal"]["AWS"].startswith("AIDA")
     iam.update_assume_role_policy(RoleName="backup", PolicyDocument=trust)
     world.client("sts", **again).assume_role(**asked)
     iam.delete_role(RoleName="backup")
-    removed(iam, "ann")
+    delete_user(iam, "ann")
 
 
 def test_session_without_mfa_cannot_call_iam(world: S3TestServer, iam: Any) -> None:
-    person = made(world, iam, "ann")
+    person = create_user(world, iam, "ann")
     iam.attach_user_policy(UserName="ann", PolicyArn="arn:aws:iam::aws:policy/AdministratorAccess")
     for who in ({}, person):
         found = world.client("sts", **who).get_session_token()["Credentials"]
         session = {
             "key": found["AccessKeyId"], "secret": found["SecretAccessKey"], "token": found["SessionToken"]
         }  # fmt: skip
-        assert code_of(world.client("iam", **session).create_access_key, UserName="ann") == DENIED
-        assert code_of(world.client("iam", **session).list_users) == DENIED
+        assert error_of(world.client("iam", **session).create_access_key, UserName="ann") == DENIED
+        assert error_of(world.client("iam", **session).list_users) == DENIED
         world.client("s3", **session).list_buckets()
         world.client("sts", **session).get_caller_identity()
 
@@ -169,7 +160,7 @@ def test_new_user_with_same_name_inherits_nothing(
     """With `by_name`, the first user is created while an older node runs, and so is identified by name."""
     root, bucket = world.client("s3"), f"of-amy-{by_name}".lower()
     world.identities.old[:] = ["node2:9002"] if by_name else []
-    first = made(world, iam, "amy")
+    first = create_user(world, iam, "amy")
     world.identities.old.clear()
     iam.attach_user_policy(UserName="amy", PolicyArn=EVERYTHING)
     if by_name:
@@ -190,15 +181,15 @@ def test_new_user_with_same_name_inherits_nothing(
     for mine in (name, shared):
         amy.get_object(**mine)
     iam.update_user(UserName="emma", NewUserName="amy")
-    removed(iam, "amy")
-    second = made(world, iam, "amy")
+    delete_user(iam, "amy")
+    second = create_user(world, iam, "amy")
     again = world.client("s3", **second)
     for theirs in (name, shared):
-        assert code_of(again.get_object, **theirs) == DENIED
-    assert code_of(again.put_object, **name) == DENIED
-    assert code_of(again.get_bucket_acl, Bucket=bucket) == DENIED
+        assert error_of(again.get_object, **theirs) == DENIED
+    assert error_of(again.put_object, **name) == DENIED
+    assert error_of(again.get_bucket_acl, Bucket=bucket) == DENIED
     iam.attach_user_policy(UserName="amy", PolicyArn=EVERYTHING)
-    taken = code_of(again.create_bucket, Bucket=bucket, ObjectOwnership="ObjectWriter")
+    taken = error_of(again.create_bucket, Bucket=bucket, ObjectOwnership="ObjectWriter")
     assert taken == ("BucketAlreadyExists", 409)
     assert again.list_buckets()["Owner"]["DisplayName"] == "amy"
 
@@ -212,7 +203,7 @@ def test_new_user_with_same_name_inherits_nothing(
     root.put_object(Bucket=bucket, Key="root's", ACL="bucket-owner-read")
     iam.detach_user_policy(UserName="amy", PolicyArn=EVERYTHING)
     again.put_object(Bucket=bucket, Key="handed over")
-    admin = made(world, iam, "admin")
+    admin = create_user(world, iam, "admin")
     iam.attach_user_policy(UserName="admin", PolicyArn=EVERYTHING)
     manager = world.client("s3", **admin)
     for key in ("k", "root's", "handed over"):
@@ -221,4 +212,4 @@ def test_new_user_with_same_name_inherits_nothing(
     for user in ("amy", "admin"):
         for policy in iam.list_attached_user_policies(UserName=user)["AttachedPolicies"]:
             iam.detach_user_policy(UserName=user, PolicyArn=policy["PolicyArn"])
-        removed(iam, user)
+        delete_user(iam, user)

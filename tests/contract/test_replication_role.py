@@ -10,9 +10,8 @@ import pytest
 
 from node.protocol.record import Record
 from node.s3.authorization.replication_role import ReplicationRole
-from tests.contract.test_combined_permissions import Person
-from tests.contract.test_iam_botocore import code_of
-from tests.fakes.s3_server import FakeSettings, S3TestServer, listening
+from tests.contract.test_combined_permissions import User
+from tests.fakes.s3_server import FakeSettings, S3TestServer, error_of, listening
 
 DENIED = ("AccessDenied", 403)
 HOME = "arn:aws:iam::000000000000"
@@ -59,54 +58,54 @@ def bucket(world: S3TestServer, name: str) -> dict[str, Any]:
 
 def may_copy(world: S3TestServer, name: str) -> bool:
     """Returns whether the role may replicate the bucket's only object."""
-    judge = ReplicationRole(world.store, world.identity, world.clock)
+    checker = ReplicationRole(world.store, world.identity, world.clock)
 
     async def ask() -> bool:
-        deadline = world.clock.monotonic() + 10
+        deadline = world.deadline()
         record: Record = await world.store.head(name, "k", deadline=deadline)
-        return await judge.may_copy(name, "k", record, "mirror", deadline=deadline)
+        return await checker.may_copy(name, "k", record, "mirror", deadline=deadline)
 
     return world.in_loop(ask())
 
 
 def test_configuring_replication_requires_pass_role(world: S3TestServer, role: str) -> None:
-    at, ann = bucket(world, "passed"), Person(world, "ann")
+    at, ann = bucket(world, "passed"), User(world, "ann")
     put, configuration = ann.s3.put_bucket_replication, {"ReplicationConfiguration": rules(role)}
     ann.may("s3:*")
-    assert code_of(put, **at, **configuration) == DENIED
+    assert error_of(put, **at, **configuration) == DENIED
     ann.may("s3:*", "iam:PassRole")
     put(**at, **configuration)
     missing = {"ReplicationConfiguration": rules(f"{HOME}:role/none")}
-    assert code_of(put, **at, **missing) == ("InvalidRequest", 400)
+    assert error_of(put, **at, **missing) == ("InvalidRequest", 400)
     ann.may("s3:*", "iam:PassRole", "iam:CreateRole", "iam:PutRolePolicy")
     put(**at, **missing)  # allowed, because the user could create such a role
     assert may_copy(world, "passed")
 
 
 def test_role_permissions_are_enforced(world: S3TestServer, role: str) -> None:
-    at, iam, s3 = bucket(world, "judged"), world.client("iam"), world.client("s3")
+    at, iam, s3 = bucket(world, "enforced"), world.client("iam"), world.client("s3")
     s3.put_bucket_replication(**at, ReplicationConfiguration=rules(role))
-    assert not may_copy(world, "judged")
+    assert not may_copy(world, "enforced")
     for actions, expected in (
         (["s3:GetObjectVersionForReplication"], False),
         (["s3:GetObjectVersionForReplication", "s3:ReplicateObject"], True),
     ):
         allowed = text(Effect="Allow", Action=actions, Resource="*")
         iam.put_role_policy(RoleName="copier", PolicyName="p", PolicyDocument=allowed)
-        assert may_copy(world, "judged") is expected
+        assert may_copy(world, "enforced") is expected
     denied = text(
         Effect="Deny", Action="s3:GetObjectVersion*", Principal={"AWS": role},
-        Resource="arn:aws:s3:::judged/*", Condition={"StringEquals": {"s3:ExistingObjectTag/open": "yes"}},
+        Resource="arn:aws:s3:::enforced/*", Condition={"StringEquals": {"s3:ExistingObjectTag/open": "yes"}},
     )  # fmt: skip
     s3.put_bucket_policy(**at, Policy=denied)
-    assert not may_copy(world, "judged")
+    assert not may_copy(world, "enforced")
     s3.delete_bucket_policy(**at)
     iam.update_assume_role_policy(
         RoleName="copier", PolicyDocument=text(**(BY_S3 | {"Principal": {"AWS": f"{HOME}:root"}}))
     )
-    assert not may_copy(world, "judged")
+    assert not may_copy(world, "enforced")
     iam.update_assume_role_policy(RoleName="copier", PolicyDocument=text(**BY_S3))
-    assert may_copy(world, "judged")
+    assert may_copy(world, "enforced")
 
 
 def test_configuration_from_older_node_keeps_replicating(world: S3TestServer, role: str) -> None:
@@ -118,7 +117,7 @@ def test_configuration_from_older_node_keeps_replicating(world: S3TestServer, ro
         settings["replication"] = settings["replication"].replace("copier", "any")
 
     async def store() -> None:
-        deadline = world.clock.monotonic() + 10
+        deadline = world.deadline()
         await world.store.configure_bucket("older", older, deadline=deadline)
 
     world.client("iam").delete_role_policy(RoleName="copier", PolicyName="p")

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from node.model.checksums import ALGORITHMS
-from node.s3.types import Operation
+from node.s3.types import OPERATIONS, Operation
 from tests.fakes.checksums import checksum
 from tests.fakes.invalid_requests import (
     BUCKET,
@@ -17,7 +17,6 @@ from tests.fakes.invalid_requests import (
     checksum_cases,
     ids,
     odd_paths,
-    rows,
 )
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, FakeSettings, S3TestServer, listening
 
@@ -26,45 +25,46 @@ from tests.fakes.s3_server import ROOT, ROOT_SECRET, FakeSettings, S3TestServer,
 def world() -> Iterator[S3TestServer]:
     settings = FakeSettings(website_domain="web.s3.test", replication_targets={"default": ""})
     with listening(S3TestServer(settings)) as found:
+        found.client("iam").create_user(UserName="x")  # named by the valid bucket policy
         yield found
 
 
 @pytest.fixture
-def asker(world: S3TestServer) -> Iterator[RawClient]:
+def client(world: S3TestServer) -> Iterator[RawClient]:
     found = RawClient("127.0.0.1", world.port, ROOT, ROOT_SECRET)
     world.logged.clear()
     yield found
-    unforeseen = [line for line in world.logged if line["event"] == "unexpected error"]
-    assert not unforeseen, unforeseen[:3]
+    unexpected = [line for line in world.logged if line["event"] == "unexpected error"]
+    assert not unexpected, unexpected[:3]
 
 
-@pytest.mark.parametrize("row", rows(), ids=ids)
-def test_invalid_requests_cause_no_server_error(row: Operation, asker: RawClient) -> None:
-    asker.abuse(row)
-    assert not asker.wrong, "\n".join(asker.wrong[:20])
-    assert asker.asked > 20
+@pytest.mark.parametrize("row", OPERATIONS, ids=ids)
+def test_invalid_requests_cause_no_server_error(row: Operation, client: RawClient) -> None:
+    client.abuse(row)
+    assert not client.problems, "\n".join(client.problems[:20])
+    assert client.sent > 20
 
 
-def test_odd_paths_and_methods(asker: RawClient) -> None:
-    asker.prepare()
+def test_odd_paths_and_methods(client: RawClient) -> None:
+    client.prepare()
     for case in odd_paths():
-        asker.judge(case)
-    assert not asker.wrong, "\n".join(asker.wrong[:20])
+        client.check(case)
+    assert not client.problems, "\n".join(client.problems[:20])
 
 
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
-def test_every_checksum_in_headers_and_trailers(algorithm: str, asker: RawClient) -> None:
-    asker.prepare()
+def test_every_checksum_in_headers_and_trailers(algorithm: str, client: RawClient) -> None:
+    client.prepare()
     right = checksum(algorithm, b"content")
     count = 0
     for number, (case, fine) in enumerate(
         checksum_cases(algorithm, right, f"/{BUCKET}/{algorithm}")
     ):
         path = f"/{BUCKET}/{algorithm}{number}"
-        answer = asker.judge(dataclasses.replace(case, path=path))
-        assert answer is not None and (answer.status == 200) is fine, (case.label, answer)
-        there = asker.judge(Case(label="is it there", method="HEAD", path=path))
+        response = client.check(dataclasses.replace(case, path=path))
+        assert response is not None and (response.status == 200) is fine, (case.label, response)
+        there = client.check(Case(label="is it there", method="HEAD", path=path))
         assert there is not None and (there.status == 200) is fine, case.label
         count += fine
     assert count == 2
-    assert not asker.wrong, "\n".join(asker.wrong[:20])
+    assert not client.problems, "\n".join(client.problems[:20])

@@ -43,7 +43,7 @@ TLS_ONLY = {
 
 
 @pytest.mark.parametrize(
-    ("trusted", "told", "served"),
+    ("trusted", "protocol", "served"),
     [
         (("127.0.0.0/8",), "https", True),
         (("127.0.0.0/8",), "http", False),
@@ -53,7 +53,7 @@ TLS_ONLY = {
     ],
 )
 def test_tls_that_ends_at_a_trusted_proxy_is_secure_transport(
-    trusted: tuple[str, ...], told: str, served: bool
+    trusted: tuple[str, ...], protocol: str, served: bool
 ) -> None:
     with listening(S3TestServer(FakeSettings(trusted_proxies=trusted))) as world:
         root, guest = client_of(world), client_of(world, *world.guest_key)
@@ -62,8 +62,8 @@ def test_tls_that_ends_at_a_trusted_proxy_is_secure_transport(
         root.put_bucket_policy(Bucket="secure", Policy=json.dumps(TLS_ONLY))
 
         def as_the_proxy(request: AWSPreparedRequest, **_: object) -> None:
-            if told:
-                request.headers["X-Forwarded-Proto"] = told
+            if protocol:
+                request.headers["X-Forwarded-Proto"] = protocol
 
         guest.meta.events.register("before-send.s3", as_the_proxy)
         if served:
@@ -91,5 +91,5 @@ def test_sdk_waits_for_retry_after() -> None:
             world.store.failure = None
 
         threading.Timer(0.7, recover).start()
-        answer = patient.put_object(Bucket="busy", Key="k", Body=b"x")
-        assert answer["ResponseMetadata"]["RetryAttempts"] == 1
+        response = patient.put_object(Bucket="busy", Key="k", Body=b"x")
+        assert response["ResponseMetadata"]["RetryAttempts"] == 1

@@ -15,8 +15,6 @@ from typing import Any
 from xml.etree import ElementTree
 
 import boto3
-import botocore.session
-import httpx
 import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
@@ -29,8 +27,9 @@ from node.s3.types import Level
 from node.xml_writer import DECLARATION
 from tests.contract import encryption_scenario, versioning_scenario
 from tests.fakes.checksums import checksum
-from tests.fakes.response_schema import check_response
+from tests.fakes.response_schema import check_response, service_model
 from tests.fakes.s3_server import (
+    HTTP,
     ROOT,
     ROOT_SECRET,
     FakeSettings,
@@ -87,7 +86,7 @@ def code_of(error: pytest.ExceptionInfo[ClientError]) -> tuple[str, int]:
 
 
 def _model_rows() -> dict[str, tuple[str, Level, frozenset[str]]]:
-    model = botocore.session.get_session().get_service_model("s3")
+    model = service_model()
     rows = {}
     for name in model.operation_names:
         if name in _ALIASES:
@@ -128,7 +127,7 @@ def test_every_operation_of_the_model_has_its_row() -> None:
 
 
 def test_optional_query_keys_are_those_of_the_model() -> None:
-    model = botocore.session.get_session().get_service_model("s3")
+    model = service_model()
     for row in IMPLEMENTED:
         if row.name in _NOT_IN_BOTOCORE:
             continue
@@ -157,10 +156,10 @@ def test_schema_check_detects_invalid_responses(
     headers: dict[str, str], body: bytes, wrong: str
 ) -> None:
     """Tests `check_response`, which all S3 test clients apply."""
-    model = botocore.session.get_session().get_service_model("s3")
-    answer = {"status_code": 200, "headers": headers, "body": body}
+    model = service_model()
+    response = {"status_code": 200, "headers": headers, "body": body}
     try:
-        check_response(model.operation_model("ListObjectsV2"), answer)
+        check_response(model.operation_model("ListObjectsV2"), response)
     except AssertionError as error:
         assert wrong and wrong in str(error)
     else:
@@ -275,18 +274,18 @@ def test_put_get_head_delete_with_everything(s3: Any, bucket: str) -> None:
     head = s3.head_object(Bucket=bucket, Key="k", VersionId="null", ChecksumMode="ENABLED")
     got = s3.get_object(Bucket=bucket, Key="k", VersionId="null")
     assert got["Body"].read() == body
-    for answer in (head, got):
-        assert answer["ETag"] == etag
-        assert answer["ContentLength"] == len(body)
-        assert answer["ContentType"] == "text/plain"
-        assert answer["CacheControl"] == "max-age=1"
-        assert answer["ContentEncoding"] == "gzip"
-        assert answer["ContentLanguage"] == "en"
-        assert answer["Metadata"] == {"colour": "blue", "upper": "X"}
-        assert answer["ChecksumCRC32"] == checksum("CRC32", body)
-        assert answer["ChecksumType"] == "FULL_OBJECT"
-        assert answer["TagCount"] == 2
-        assert abs(answer["LastModified"] - datetime.now(UTC)) < timedelta(minutes=5)
+    for response in (head, got):
+        assert response["ETag"] == etag
+        assert response["ContentLength"] == len(body)
+        assert response["ContentType"] == "text/plain"
+        assert response["CacheControl"] == "max-age=1"
+        assert response["ContentEncoding"] == "gzip"
+        assert response["ContentLanguage"] == "en"
+        assert response["Metadata"] == {"colour": "blue", "upper": "X"}
+        assert response["ChecksumCRC32"] == checksum("CRC32", body)
+        assert response["ChecksumType"] == "FULL_OBJECT"
+        assert response["TagCount"] == 2
+        assert abs(response["LastModified"] - datetime.now(UTC)) < timedelta(minutes=5)
     tags = s3.get_object_tagging(Bucket=bucket, Key="k")["TagSet"]
     assert tags == [{"Key": "a", "Value": "1"}, {"Key": "b", "Value": "2 c"}]
     s3.delete_object(Bucket=bucket, Key="k")
@@ -459,10 +458,10 @@ def test_slow_copy_sends_keepalive_whitespace(
 ) -> None:
     """Otherwise the client would time out and repeat the copy."""
     s3.put_object(Bucket=bucket, Key="k", Body=b"data")
-    copy, heard = world.store.copy, asyncio.Event()
+    copy, received = world.store.copy, asyncio.Event()
 
     async def slow(*arguments: Any, **named: Any) -> Any:
-        await heard.wait()
+        await received.wait()
         if problem is not None:
             raise problem
         return await copy(*arguments, **named)
@@ -478,14 +477,14 @@ def test_slow_copy_sends_keepalive_whitespace(
     connection = socket.create_connection(("127.0.0.1", world.port), timeout=30)
     lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
     connection.sendall(f"PUT {path} HTTP/{version}\r\n{lines}Content-Length: 0\r\n\r\n".encode())
-    answer = http.client.HTTPResponse(connection)
-    answer.begin()
-    assert answer.headers["Transfer-Encoding"] == ("chunked" if version == "1.1" else None)
-    begun = answer.read(len(DECLARATION) + 3)
-    assert (answer.status, begun) == (200, DECLARATION.encode() + b"   ")
+    response = http.client.HTTPResponse(connection)
+    response.begin()
+    assert response.headers["Transfer-Encoding"] == ("chunked" if version == "1.1" else None)
+    begun = response.read(len(DECLARATION) + 3)
+    assert (response.status, begun) == (200, DECLARATION.encode() + b"   ")
     assert world.loop is not None
-    world.loop.call_soon_threadsafe(heard.set)
-    document = ElementTree.fromstring(begun + answer.read())
+    world.loop.call_soon_threadsafe(received.set)
+    document = ElementTree.fromstring(begun + response.read())
     connection.close()
     if problem is None:
         assert document.findtext("{*}ETag") == s3.head_object(Bucket=bucket, Key="copy")["ETag"]
@@ -530,11 +529,11 @@ def test_listings_page_and_group(s3: Any, bucket: str) -> None:
 
 
 def test_encryption(s3: Any, bucket: str) -> None:
-    encryption_scenario.tell(s3, s3, bucket)
+    encryption_scenario.run(s3, s3, bucket)
 
 
 def test_versions(s3: Any, bucket: str) -> None:
-    versioning_scenario.tell(s3, s3, bucket)
+    versioning_scenario.run(s3, s3, bucket)
 
 
 def test_delete_objects_reports_each_key(s3: Any, bucket: str) -> None:
@@ -689,17 +688,17 @@ def test_presigned_urls(world: S3TestServer, bucket: str, config: dict[str, str]
     url = signer.generate_presigned_url("put_object", Params={**name, "Metadata": {"a": "b"}})
     assert ("X-Amz-Signature" in url) == bool(config)
     meta = {"x-amz-meta-a": "b"}
-    assert httpx.put(url, content=b"by url", headers=meta).status_code == 200
+    assert HTTP.put(url, content=b"by url", headers=meta).status_code == 200
     url = signer.generate_presigned_url(
         "get_object", Params={**name, "ResponseContentType": "text/x-odd"}
     )
-    answer = httpx.get(url)
-    assert answer.content == b"by url"
-    assert answer.headers["Content-Type"] == "text/x-odd"
-    assert answer.headers["x-amz-meta-a"] == "b"
-    answer = httpx.get(url.replace("x-odd", "x-other"))
-    assert answer.status_code == 403
-    assert "<Code>SignatureDoesNotMatch</Code>" in answer.text
+    response = HTTP.get(url)
+    assert response.content == b"by url"
+    assert response.headers["Content-Type"] == "text/x-odd"
+    assert response.headers["x-amz-meta-a"] == "b"
+    response = HTTP.get(url.replace("x-odd", "x-other"))
+    assert response.status_code == 403
+    assert "<Code>SignatureDoesNotMatch</Code>" in response.text
 
 
 @pytest.mark.parametrize(
@@ -728,7 +727,7 @@ def test_authentication_and_authorization_errors_differ(
         client_of(world, ROOT, "wrong-secret").get_object(Bucket=bucket, Key="k")
     assert code_of(error) == ("SignatureDoesNotMatch", 403)
     with pytest.raises(ClientError) as error:
-        client_of(world, "nobody", "x").get_object(Bucket=bucket, Key="k")
+        client_of(world, "unknown", "x").get_object(Bucket=bucket, Key="k")
     assert code_of(error) == ("InvalidAccessKeyId", 403)
     guest = client_of(world, *world.guest_key)
     with pytest.raises(ClientError) as error:

@@ -18,7 +18,7 @@ from iam.model import canonical_id
 from node.buckets.access_log import TARGET, PartitionDateSource, Target
 from tests.contract import object_lock_scenario
 from tests.contract.test_s3_botocore import client_of, code_of
-from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, error_of
 
 
 @pytest.fixture
@@ -26,13 +26,6 @@ def bucket(s3: Any, request: pytest.FixtureRequest) -> str:
     name = f"b{abs(hash(request.node.name)) % 10**12}"
     s3.create_bucket(Bucket=name)
     return name
-
-
-def refused(call: Any, **arguments: Any) -> tuple[str, int]:
-    """Returns the error code and status of a call that must fail."""
-    with pytest.raises(ClientError) as error:
-        call(**arguments)
-    return code_of(error)
 
 
 def tag_set(**tags: str) -> dict[str, Any]:
@@ -60,17 +53,17 @@ def test_invalid_tags_change_nothing(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     s3.put_object(**name, Body=b"", Tagging="a=1")
     tags = tag_set(**{f"t{n}": "" for n in range(11)})
-    assert refused(s3.put_object_tagging, **name, Tagging=tags) == ("BadRequest", 400)
+    assert error_of(s3.put_object_tagging, **name, Tagging=tags) == ("BadRequest", 400)
     for tags in (
         tag_set(**{"k" * 129: ""}),
         tag_set(k="v" * 257),
         tag_set(**{"aws:mine": ""}),
         {"TagSet": [{"Key": "a", "Value": "1"}, {"Key": "a", "Value": "2"}]},
     ):
-        assert refused(s3.put_object_tagging, **name, Tagging=tags) == ("InvalidTag", 400)
+        assert error_of(s3.put_object_tagging, **name, Tagging=tags) == ("InvalidTag", 400)
     assert s3.get_object_tagging(**name)["TagSet"] == [{"Key": "a", "Value": "1"}]
     name["Key"] = "none"
-    assert refused(s3.put_object_tagging, **name, Tagging=tag_set()) == ("NoSuchKey", 404)
+    assert error_of(s3.put_object_tagging, **name, Tagging=tag_set()) == ("NoSuchKey", 404)
 
 
 def control_of(world: S3TestServer, key: str = ROOT, secret: str = ROOT_SECRET) -> Any:
@@ -105,18 +98,18 @@ def test_bucket_tags_through_s3_control(s3: Any, bucket: str, world: S3TestServe
     client.untag_resource(**name, TagKeys=["a", "b", "none"])
     assert s3.get_bucket_tagging(Bucket=bucket)["TagSet"] == tags[2:]
     client.untag_resource(**name, TagKeys=["c"])
-    assert refused(s3.get_bucket_tagging, Bucket=bucket) == ("NoSuchTagSet", 404)
+    assert error_of(s3.get_bucket_tagging, Bucket=bucket) == ("NoSuchTagSet", 404)
     many = tag_set(**{f"t{n}": "" for n in range(51)})["TagSet"]
-    assert refused(client.tag_resource, **name, Tags=many) == ("BadRequest", 400)
+    assert error_of(client.tag_resource, **name, Tags=many) == ("BadRequest", 400)
     guest = control_of(world, *world.guest_key)
     for call, more in (
         (guest.list_tags_for_resource, {}),
         (guest.tag_resource, {"Tags": tags}),
         (guest.untag_resource, {"TagKeys": ["a"]}),
     ):
-        assert refused(call, **name, **more) == ("AccessDenied", 403)
+        assert error_of(call, **name, **more) == ("AccessDenied", 403)
     other = {**name, "ResourceArn": "arn:aws:s3:us-east-1:000000000000:accesspoint/a"}
-    assert refused(client.list_tags_for_resource, **other) == ("MethodNotAllowed", 405)
+    assert error_of(client.list_tags_for_resource, **other) == ("MethodNotAllowed", 405)
     # Go clients expect the error inside an ErrorResponse element.
     path = f"/v20180820/tags/arn%3Aaws%3As3%3A%3A%3A{bucket}"
     ask_it = http.client.HTTPConnection("127.0.0.1", world.port, timeout=10)
@@ -126,16 +119,16 @@ def test_bucket_tags_through_s3_control(s3: Any, bucket: str, world: S3TestServe
 
 
 def test_bucket_tags(s3: Any, bucket: str) -> None:
-    assert refused(s3.get_bucket_tagging, Bucket=bucket) == ("NoSuchTagSet", 404)
+    assert error_of(s3.get_bucket_tagging, Bucket=bucket) == ("NoSuchTagSet", 404)
     tags = tag_set(**{f"t{n}": f" {n}\n" for n in range(50)})
     s3.put_bucket_tagging(Bucket=bucket, Tagging=tags)
     assert s3.get_bucket_tagging(Bucket=bucket)["TagSet"] == tags["TagSet"]
     tags = tag_set(**{f"t{n}": "" for n in range(51)})
-    assert refused(s3.put_bucket_tagging, Bucket=bucket, Tagging=tags) == ("BadRequest", 400)
+    assert error_of(s3.put_bucket_tagging, Bucket=bucket, Tagging=tags) == ("BadRequest", 400)
     for _ in range(2):
         s3.delete_bucket_tagging(Bucket=bucket)
-    assert refused(s3.get_bucket_tagging, Bucket=bucket) == ("NoSuchTagSet", 404)
-    assert refused(s3.put_bucket_tagging, Bucket="not-there", Tagging=tag_set()) == (
+    assert error_of(s3.get_bucket_tagging, Bucket=bucket) == ("NoSuchTagSet", 404)
+    assert error_of(s3.put_bucket_tagging, Bucket="not-there", Tagging=tag_set()) == (
         "NoSuchBucket",
         404,
     )
@@ -143,11 +136,11 @@ def test_bucket_tags(s3: Any, bucket: str) -> None:
 
 # ---- stored configurations ----
 CORS_RULES = [
-    {"AllowedMethods": ["GET"], "AllowedOrigins": ["https://*.shop"], "ExposeHeaders": ["ETag"]},
+    {"AllowedMethods": ["GET"], "AllowedOrigins": ["https://*.account"], "ExposeHeaders": ["ETag"]},
     {
         "ID": "uploads",
         "AllowedMethods": ["PUT", "DELETE"],
-        "AllowedOrigins": ["https://a.shop", "http://b.shop:81"],
+        "AllowedOrigins": ["https://a.account", "http://b.account:81"],
         "AllowedHeaders": ["Content-*", "x-amz-date"],
         "MaxAgeSeconds": 300,
     },
@@ -157,7 +150,7 @@ CORS_RULES = [
 
 def test_cors_is_stored_and_validated(s3: Any, bucket: str) -> None:
     missing = ("NoSuchCORSConfiguration", 404)
-    assert refused(s3.get_bucket_cors, Bucket=bucket) == missing
+    assert error_of(s3.get_bucket_cors, Bucket=bucket) == missing
     s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": CORS_RULES})
     assert s3.get_bucket_cors(Bucket=bucket)["CORSRules"] == CORS_RULES
     for change in (
@@ -166,10 +159,10 @@ def test_cors_is_stored_and_validated(s3: Any, bucket: str) -> None:
         {"AllowedHeaders": ["a*b*"]},
     ):
         rules = {"CORSRules": [CORS_RULES[0] | change]}
-        answer = refused(s3.put_bucket_cors, Bucket=bucket, CORSConfiguration=rules)
-        assert answer == ("InvalidRequest", 400), change
+        response = error_of(s3.put_bucket_cors, Bucket=bucket, CORSConfiguration=rules)
+        assert response == ("InvalidRequest", 400), change
     s3.delete_bucket_cors(Bucket=bucket)
-    assert refused(s3.get_bucket_cors, Bucket=bucket) == missing
+    assert error_of(s3.get_bucket_cors, Bucket=bucket) == missing
 
 
 def ask(world: S3TestServer, method: str, path: str, **headers: str) -> tuple[int, dict[str, str]]:
@@ -178,11 +171,11 @@ def ask(world: S3TestServer, method: str, path: str, **headers: str) -> tuple[in
     connection = http.client.HTTPConnection("127.0.0.1", world.port, timeout=10)
     try:
         connection.request(method, path, headers=named)
-        answer = connection.getresponse()
-        answer.read()
+        response = connection.getresponse()
+        response.read()
         prefix = "access-control-"
-        found = {n.lower(): v for n, v in answer.getheaders()}
-        return answer.status, {
+        found = {n.lower(): v for n, v in response.getheaders()}
+        return response.status, {
             n.removeprefix(prefix): v for n, v in found.items() if n.startswith(prefix)
         }
     finally:
@@ -192,32 +185,32 @@ def ask(world: S3TestServer, method: str, path: str, **headers: str) -> tuple[in
 def test_preflight_and_cors_response_headers(world: S3TestServer, s3: Any, bucket: str) -> None:
     path = f"/{bucket}/k"
     wants = {"Access_Control_Request_Method": "PUT"}
-    assert ask(world, "OPTIONS", path, Origin="https://a.shop", **wants) == (403, {})
+    assert ask(world, "OPTIONS", path, Origin="https://a.account", **wants) == (403, {})
     s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": CORS_RULES})
     allowed = {
-        "allow-origin": "https://a.shop",
+        "allow-origin": "https://a.account",
         "allow-methods": "PUT, DELETE",
         "allow-credentials": "true",
         "max-age": "300",
     }
     signed = s3.generate_presigned_url("put_object", Params={"Bucket": bucket, "Key": "k"})
     for target in (path, f"/{bucket}", f"{path}?tagging", signed.partition(f":{world.port}")[2]):
-        assert ask(world, "OPTIONS", target, Origin="https://a.shop", **wants) == (200, allowed)
+        assert ask(world, "OPTIONS", target, Origin="https://a.account", **wants) == (200, allowed)
     asked = {"Access_Control_Request_Headers": "content-type, X-Amz-Date"}
-    status, found = ask(world, "OPTIONS", path, Origin="https://a.shop", **wants, **asked)
+    status, found = ask(world, "OPTIONS", path, Origin="https://a.account", **wants, **asked)
     assert (status, found["allow-headers"]) == (200, "content-type, X-Amz-Date")
     for headers in (
-        {"Origin": "https://a.shop.evil", **wants},
-        {"Origin": "https://a.shop", "Access_Control_Request_Method": "POST"},
-        {"Origin": "https://a.shop", **wants, "Access_Control_Request_Headers": "x-other"},
+        {"Origin": "https://a.account.evil", **wants},
+        {"Origin": "https://a.account", "Access_Control_Request_Method": "POST"},
+        {"Origin": "https://a.account", **wants, "Access_Control_Request_Headers": "x-other"},
     ):
         assert ask(world, "OPTIONS", path, **headers) == (403, {})
     assert ask(world, "OPTIONS", path, **wants) == (400, {})
-    assert ask(world, "OPTIONS", path, Origin="https://a.shop") == (400, {})
+    assert ask(world, "OPTIONS", path, Origin="https://a.account") == (400, {})
     # A matching rule adds its headers to error responses too.
-    page = {"allow-origin": "https://x.shop", "allow-methods": "GET", "expose-headers": "ETag"}
+    page = {"allow-origin": "https://x.account", "allow-methods": "GET", "expose-headers": "ETag"}
     page["allow-credentials"] = "true"
-    assert ask(world, "GET", path, Origin="https://x.shop") == (403, page)
+    assert ask(world, "GET", path, Origin="https://x.account") == (403, page)
     assert ask(world, "GET", path, Origin="https://x.other") == (403, {})
     assert ask(world, "GET", path) == (403, {})
     assert ask(world, "HEAD", path, Origin="null")[1]["allow-origin"] == "*"
@@ -225,7 +218,7 @@ def test_preflight_and_cors_response_headers(world: S3TestServer, s3: Any, bucke
 
 def test_lifecycle_rules_are_stored_validated_and_reported(s3: Any, bucket: str) -> None:
     missing = ("NoSuchLifecycleConfiguration", 404)
-    assert refused(s3.get_bucket_lifecycle_configuration, Bucket=bucket) == missing
+    assert error_of(s3.get_bucket_lifecycle_configuration, Bucket=bucket) == missing
     both = {"Prefix": "tmp/", "Tags": [{"Key": "a", "Value": "b"}], "ObjectSizeLessThan": 99}
     rules: list[dict[str, Any]] = [
         {"ID": "old form", "Prefix": "log/", "Status": "Enabled", "Expiration": {"Days": 30}},
@@ -247,9 +240,9 @@ def test_lifecycle_rules_are_stored_validated_and_reported(s3: Any, bucket: str)
 
     put(*rules)
     assert s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"] == rules
-    told = s3.put_object(Bucket=bucket, Key="log/1", Body=b"")["Expiration"]
-    assert told.endswith(' 00:00:00 GMT", rule-id="old%20form"')
-    assert s3.head_object(Bucket=bucket, Key="log/1")["Expiration"] == told
+    reported = s3.put_object(Bucket=bucket, Key="log/1", Body=b"")["Expiration"]
+    assert reported.endswith(' 00:00:00 GMT", rule-id="old%20form"')
+    assert s3.head_object(Bucket=bucket, Key="log/1")["Expiration"] == reported
     assert "Expiration" not in s3.put_object(Bucket=bucket, Key="tmp/1", Body=b"")
     assert 'rule-id="and"' in s3.put_object(Bucket=bucket, Key="tmp/1", Tagging="a=b")["Expiration"]
     base: dict[str, Any] = {"Filter": {"Prefix": "a"}, "Status": "Enabled"}
@@ -274,7 +267,7 @@ def test_lifecycle_rules_are_stored_validated_and_reported(s3: Any, bucket: str)
     put(base | days)  # a rule without an ID gets one
     assert s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"][0]["ID"]
     s3.delete_bucket_lifecycle(Bucket=bucket)
-    assert refused(s3.get_bucket_lifecycle_configuration, Bucket=bucket) == missing
+    assert error_of(s3.get_bucket_lifecycle_configuration, Bucket=bucket) == missing
 
 
 def test_transition_minimum_size_round_trip(s3: Any, bucket: str) -> None:
@@ -283,17 +276,17 @@ def test_transition_minimum_size_round_trip(s3: Any, bucket: str) -> None:
     wanted: dict[str, Any] = {"Bucket": bucket, "LifecycleConfiguration": {"Rules": [rule]}}
     name = "TransitionDefaultMinimumObjectSize"
     usual, other = "all_storage_classes_128K", "varies_by_storage_class"
-    for given, told in (({}, usual), ({name: other}, other), ({name: usual}, usual)):
-        assert s3.put_bucket_lifecycle_configuration(**wanted, **given)[name] == told
-        assert s3.get_bucket_lifecycle_configuration(Bucket=bucket)[name] == told
-    assert refused(s3.put_bucket_lifecycle_configuration, **wanted, **{name: "1"}) == (
+    for given, reported in (({}, usual), ({name: other}, other), ({name: usual}, usual)):
+        assert s3.put_bucket_lifecycle_configuration(**wanted, **given)[name] == reported
+        assert s3.get_bucket_lifecycle_configuration(Bucket=bucket)[name] == reported
+    assert error_of(s3.put_bucket_lifecycle_configuration, **wanted, **{name: "1"}) == (
         "InvalidArgument",
         400,
     )
 
 
 def test_object_lock(s3: Any, world: S3TestServer) -> None:
-    object_lock_scenario.tell(s3, s3, "locked-bucket")
+    object_lock_scenario.run(s3, s3, "locked-bucket")
 
 
 def test_object_lock_permissions(s3: Any, world: S3TestServer) -> None:
@@ -304,12 +297,12 @@ def test_object_lock_permissions(s3: Any, world: S3TestServer) -> None:
     lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": until}
     basic = ("s3:PutObject", "s3:GetObject", "s3:DeleteObjectVersion")
     with world.guest_allowed(*basic):
-        assert refused(guest.put_object, **at, **lock) == ("AccessDenied", 403)
+        assert error_of(guest.put_object, **at, **lock) == ("AccessDenied", 403)
         version = s3.put_object(**at, **lock)["VersionId"]
         assert "ObjectLockMode" not in guest.head_object(**at)
         named = {**at, "VersionId": version}
         for bypass in ({}, {"BypassGovernanceRetention": True}):
-            assert refused(guest.delete_object, **named, **bypass) == ("AccessDenied", 403)
+            assert error_of(guest.delete_object, **named, **bypass) == ("AccessDenied", 403)
     with world.guest_allowed(*basic, "s3:BypassGovernanceRetention", "s3:GetObjectRetention"):
         assert guest.head_object(**at)["ObjectLockMode"] == "GOVERNANCE"
         guest.delete_object(**named, BypassGovernanceRetention=True)
@@ -329,7 +322,7 @@ def test_access_log_lines(s3: Any, bucket: str, world: S3TestServer) -> None:
     agent = 'me" 200 - - "you'
     with urllib.request.urlopen(urllib.request.Request(url, headers={"User-Agent": agent})) as got:
         assert got.read() == b"12345"
-    assert refused(s3.get_object, Bucket=bucket, Key="none") == ("NoSuchKey", 404)
+    assert error_of(s3.get_object, Bucket=bucket, Key="none") == ("NoSuchKey", 404)
     put, get, none = [
         re.findall(r'\[[^]]*\]|"[^"]*"|\S+', line) for line in world.store.access_lines
     ]
@@ -352,7 +345,7 @@ def test_access_log_key_formats(s3: Any, bucket: str, world: S3TestServer) -> No
         return {"Bucket": bucket, "BucketLoggingStatus": {"LoggingEnabled": enabled}}
 
     def lines_go_to() -> Target:
-        info = world.in_loop(world.store.head_bucket(bucket, deadline=world.clock.monotonic() + 10))
+        info = world.in_loop(world.store.head_bucket(bucket, deadline=world.deadline()))
         return msgspec.json.decode(info.settings[TARGET], type=Target)
 
     place = f"log/000000000000/us-east-1/{bucket}/"
@@ -373,7 +366,7 @@ def test_access_log_key_formats(s3: Any, bucket: str, world: S3TestServer) -> No
         assert lines_go_to() == Target(bucket, prefix, dates)
     unknown: dict[str, Any] = {"PartitionDateSource": "Tomorrow"}
     for wrong in ({"PartitionedPrefix": unknown}, {"SimplePrefix": {}, "PartitionedPrefix": {}}):
-        assert refused(s3.put_bucket_logging, **target(**wrong)) == ("MalformedXML", 400)
+        assert error_of(s3.put_bucket_logging, **target(**wrong)) == ("MalformedXML", 400)
 
 
 def test_access_log_target_requires_write_permission(
@@ -383,13 +376,16 @@ def test_access_log_target_requires_write_permission(
         enabled = {"TargetBucket": bucket, "TargetPrefix": "", **target}
         return {"Bucket": bucket, "BucketLoggingStatus": {"LoggingEnabled": enabled}}
 
-    absent = refused(s3.put_bucket_logging, **setting(TargetBucket="is-not-there"))
+    absent = error_of(s3.put_bucket_logging, **setting(TargetBucket="is-not-there"))
     assert absent == ("InvalidTargetBucketForLogging", 400)
     grants = [{"Grantee": {"Type": "CanonicalUser", "ID": "a"}, "Permission": "READ"}]
-    assert refused(s3.put_bucket_logging, **setting(TargetGrants=grants)) == ("NotImplemented", 501)
+    assert error_of(s3.put_bucket_logging, **setting(TargetGrants=grants)) == (
+        "NotImplemented",
+        501,
+    )
     guest = client_of(world, *world.guest_key)
     with world.guest_allowed("s3:PutBucketLogging"):
-        assert refused(guest.put_bucket_logging, **setting()) == ("AccessDenied", 403)
+        assert error_of(guest.put_bucket_logging, **setting()) == ("AccessDenied", 403)
     with world.guest_allowed("s3:PutBucketLogging", "s3:PutObject"):
         guest.put_bucket_logging(**setting())
 
@@ -404,7 +400,7 @@ def test_blocked_encryption_types_are_not_implemented(s3: Any, bucket: str) -> N
     s3.put_bucket_encryption(**rule("NONE"))
     found = s3.get_bucket_encryption(Bucket=bucket)["ServerSideEncryptionConfiguration"]
     assert found == rule("NONE")["ServerSideEncryptionConfiguration"]
-    assert refused(s3.put_bucket_encryption, **rule("SSE-C")) == ("NotImplemented", 501)
+    assert error_of(s3.put_bucket_encryption, **rule("SSE-C")) == ("NotImplemented", 501)
 
 
 def test_unimplemented_settings_are_rejected(s3: Any, bucket: str) -> None:
@@ -433,7 +429,7 @@ def test_unimplemented_settings_are_rejected(s3: Any, bucket: str) -> None:
             {"WebsiteConfiguration": {"IndexDocument": {"Suffix": "index.html"}}},
         ),
     ):
-        assert refused(call, **name, **document) == ("NotImplemented", 501)
+        assert error_of(call, **name, **document) == ("NotImplemented", 501)
     for call, code in (
         (s3.get_bucket_lifecycle_configuration, "NoSuchLifecycleConfiguration"),
         (s3.get_bucket_encryption, "ServerSideEncryptionConfigurationNotFoundError"),
@@ -441,6 +437,6 @@ def test_unimplemented_settings_are_rejected(s3: Any, bucket: str) -> None:
         (s3.get_bucket_replication, "ReplicationConfigurationNotFoundError"),
         (s3.get_object_lock_configuration, "ObjectLockConfigurationNotFoundError"),
     ):
-        assert refused(call, **name) == (code, 404)
+        assert error_of(call, **name) == (code, 404)
     s3.delete_bucket_lifecycle(**name)
     s3.delete_bucket_website(**name)

@@ -13,10 +13,9 @@ import pytest
 
 from node.limits import MIB
 from node.s3.authorization.acl import ALL_USERS
-from tests.contract.test_s3_configuration import refused
 from tests.contract.test_s3_policies import put, statement
 from tests.fakes.checksums import checksum
-from tests.fakes.s3_server import S3TestServer, client_of
+from tests.fakes.s3_server import HTTP, S3TestServer, client_of, error_of
 
 
 @pytest.fixture(scope="module")
@@ -60,17 +59,17 @@ def post(
     parts: list[tuple[str, Any]] = [(name, (None, value)) for name, value in fields.items()]
     parts.append(("file", (filename, data, "text/plain")))
     parts += [(name, (None, value)) for name, value in (behind or {}).items()]
-    return httpx.post(url, files=parts, timeout=30)
+    return HTTP.post(url, files=parts)
 
 
-def code_of(answer: httpx.Response) -> tuple[int, str]:
-    return answer.status_code, ET.fromstring(answer.text).findtext("Code", "")
+def code_of(response: httpx.Response) -> tuple[int, str]:
+    return response.status_code, ET.fromstring(response.text).findtext("Code", "")
 
 
 @pytest.mark.parametrize("size", [0, 100_000, 5 * MIB - 1, 5 * MIB, 11 * MIB + 3])
 def test_files_of_every_size(s3: Any, bucket: str, size: int) -> None:
     data = (bytes(range(256)) + b"\r\n--boundary--\r\n") * (size // 272 + 1)
-    answer = send(
+    response = send(
         s3,
         bucket,
         data[:size],
@@ -85,27 +84,27 @@ def test_files_of_every_size(s3: Any, bucket: str, size: int) -> None:
         Content_Type="text/x",
         x_amz_meta_m="1",
     )
-    assert answer.status_code == 204 and not answer.content
+    assert response.status_code == 204 and not response.content
     got = s3.get_object(Bucket=bucket, Key="dir/ü 1.txt")
     assert got["Body"].read() == data[:size]
-    assert (got["ETag"], got["ContentType"]) == (answer.headers["etag"], "text/x")
+    assert (got["ETag"], got["ContentType"]) == (response.headers["etag"], "text/x")
     assert got["Metadata"] == {"m": "1"}
     assert s3.list_multipart_uploads(Bucket=bucket).get("Uploads") is None
 
 
 def test_success_action_status_and_redirect(s3: Any, bucket: str) -> None:
     for status, expected in (("200", 200), ("201", 201), ("204", 204), ("404", 204)):
-        answer = sent_with(s3, bucket, {"success_action_status": status})
-        assert answer.status_code == expected
+        response = sent_with(s3, bucket, {"success_action_status": status})
+        assert response.status_code == expected
         if expected == 201:
-            found = {element.tag: element.text for element in ET.fromstring(answer.text)}
+            found = {element.tag: element.text for element in ET.fromstring(response.text)}
             assert (found["Bucket"], found["Key"]) == (bucket, "a b")
-            assert found["Location"] == answer.headers["location"]
-            assert httpx.get(found["Location"] or "").status_code == 403
+            assert found["Location"] == response.headers["location"]
+            assert HTTP.get(found["Location"] or "").status_code == 403
     for name in ("success_action_redirect", "redirect"):
-        answer = sent_with(s3, bucket, {name: "https://a.example/done?x=1"})
-        target = urlsplit(answer.headers["location"])
-        assert (answer.status_code, target.netloc, target.path) == (303, "a.example", "/done")
+        response = sent_with(s3, bucket, {name: "https://a.example/done?x=1"})
+        target = urlsplit(response.headers["location"])
+        assert (response.status_code, target.netloc, target.path) == (303, "a.example", "/done")
         etag = f'"{hashlib.md5(b"x").hexdigest()}"'
         assert parse_qs(target.query) == {
             "x": ["1"], "bucket": [bucket], "key": ["a b"], "etag": [etag]
@@ -141,13 +140,13 @@ def test_rejected_forms_store_nothing(s3: Any, bucket: str) -> None:
     ):
         assert code_of(post(url, changed, data)) == expected
     no_file = [(name, (None, value)) for name, value in fields.items()]
-    assert code_of(httpx.post(url, files=no_file)) == (400, "InvalidArgument")
-    assert code_of(httpx.post(url, data=fields)) == (412, "PreconditionFailed")
+    assert code_of(HTTP.post(url, files=no_file)) == (400, "InvalidArgument")
+    assert code_of(HTTP.post(url, data=fields)) == (412, "PreconditionFailed")
     kind = {"content-type": "multipart/form-data; boundary=b"}
     cut = b'--b\r\nContent-Disposition: form-data; name="key"\r\n\r\nk\r\n--b\r\nContent-Disposition: form-data;'
     for body in (b"", b"--b", b"nonsense", cut, cut + b' name="file"\r\n\r\nhalf of it'):
-        answer = httpx.post(url, content=body, headers=kind)
-        assert answer.status_code in (400, 403), (body, answer.text)
+        response = HTTP.post(url, content=body, headers=kind)
+        assert response.status_code in (400, 403), (body, response.text)
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
     assert s3.list_multipart_uploads(Bucket=bucket).get("Uploads") is None
 
@@ -160,8 +159,8 @@ def test_form_permissions(world: S3TestServer, s3: Any, bucket: str) -> None:
     url = f"{s3.meta.endpoint_url}/{bucket}"
     assert code_of(post(url, {"key": "k"}, b"x")) == (403, "AccessDenied")
     put(s3, bucket, statement(bucket, "s3:PutObject"))
-    assert post(url, {"key": "by-nobody"}, b"x").status_code == 204
-    assert s3.get_object(Bucket=bucket, Key="by-nobody")["Body"].read() == b"x"
+    assert post(url, {"key": "by-unknown"}, b"x").status_code == 204
+    assert s3.get_object(Bucket=bucket, Key="by-unknown")["Body"].read() == b"x"
 
 
 def test_form_with_tags_acl_and_checksum(s3: Any) -> None:
@@ -185,10 +184,10 @@ def test_form_with_sse_c(s3: Any, bucket: str, size: int) -> None:
     encoded = [base64.b64encode(text).decode() for text in (key, hashlib.md5(key).digest())]
     prefix = "x_amz_server_side_encryption_customer_"
     fields = dict(zip((f"{prefix}key", f"{prefix}key_md5"), encoded, strict=True))
-    answer = send(s3, bucket, b"x" * size, **fields, **{f"{prefix}algorithm": "AES256"})
-    assert answer.status_code == 204, answer.text
+    response = send(s3, bucket, b"x" * size, **fields, **{f"{prefix}algorithm": "AES256"})
+    assert response.status_code == 204, response.text
     named = {"Bucket": bucket, "Key": "k"}
-    assert refused(s3.get_object, **named) == ("InvalidRequest", 400)
+    assert error_of(s3.get_object, **named) == ("InvalidRequest", 400)
     got = s3.get_object(**named, SSECustomerAlgorithm="AES256", SSECustomerKey=key)
     assert got["Body"].read() == b"x" * size
 

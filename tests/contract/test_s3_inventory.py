@@ -9,7 +9,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from node.limits import INVENTORIES_LISTED
-from tests.fakes.s3_server import S3TestServer, client_of, listening
+from tests.fakes.s3_server import S3TestServer, client_of, error_of, listening
 
 
 @pytest.fixture(scope="module")
@@ -18,11 +18,6 @@ def world() -> Iterator[S3TestServer]:
         for bucket in ("photos", "reports"):
             client_of(found).create_bucket(Bucket=bucket)
         yield found
-
-
-@pytest.fixture
-def s3(world: S3TestServer) -> Any:
-    return client_of(world)
 
 
 def configuration(name: str = "daily", **changes: Any) -> dict[str, Any]:
@@ -43,13 +38,6 @@ def put(s3: Any, document: dict[str, Any], name: str = "") -> None:
     )
 
 
-def refused(call: Any, *args: Any, **named: Any) -> tuple[str, int]:
-    with pytest.raises(ClientError) as error:
-        call(*args, **named)
-    answer = error.value.response
-    return answer["Error"]["Code"], answer["ResponseMetadata"]["HTTPStatusCode"]
-
-
 def test_configuration_round_trip(s3: Any) -> None:
     full = configuration(
         "full",
@@ -64,8 +52,8 @@ def test_configuration_round_trip(s3: Any) -> None:
     assert s3.get_bucket_inventory_configuration(**named)["InventoryConfiguration"] == full
     s3.delete_bucket_inventory_configuration(**named)
     missing = ("NoSuchConfiguration", 404)
-    assert refused(s3.get_bucket_inventory_configuration, **named) == missing
-    assert refused(s3.delete_bucket_inventory_configuration, **named) == missing
+    assert error_of(s3.get_bucket_inventory_configuration, **named) == missing
+    assert error_of(s3.delete_bucket_inventory_configuration, **named) == missing
 
 
 def test_configurations_are_listed_in_pages(s3: Any) -> None:
@@ -80,7 +68,9 @@ def test_configurations_are_listed_in_pages(s3: Any) -> None:
     found = first["InventoryConfigurationList"] + second["InventoryConfigurationList"]
     assert [one["Id"] for one in found] == names and found[0] == configuration("i000")
     assert (first["IsTruncated"], second["IsTruncated"]) == (True, False)
-    wrong = refused(s3.list_bucket_inventory_configurations, Bucket="photos", ContinuationToken="?")
+    wrong = error_of(
+        s3.list_bucket_inventory_configurations, Bucket="photos", ContinuationToken="?"
+    )
     assert wrong == ("MalformedContinuationToken", 400)
     long = {"Prefix": "p" * 1000}
     with pytest.raises(ClientError, match="TooManyConfigurations"):
@@ -113,19 +103,19 @@ def test_configurations_are_listed_in_pages(s3: Any) -> None:
 def test_invalid_and_unimplemented_configurations_are_rejected(
     s3: Any, changes: dict[str, Any], code: str, status: int
 ) -> None:
-    assert refused(put, s3, configuration(**changes)) == (code, status)
+    assert error_of(put, s3, configuration(**changes)) == (code, status)
 
 
 def test_id_must_match_document(s3: Any) -> None:
-    assert refused(put, s3, configuration(), "weekly") == ("IdMismatch", 400)
+    assert error_of(put, s3, configuration(), "weekly") == ("IdMismatch", 400)
 
 
 def test_destination_requires_write_permission(s3: Any, world: S3TestServer) -> None:
     guest = client_of(world, *world.guest_key)
     with world.guest_allowed("s3:PutInventoryConfiguration"):
-        assert refused(put, guest, configuration()) == ("AccessDenied", 403)
+        assert error_of(put, guest, configuration()) == ("AccessDenied", 403)
     with world.guest_allowed("s3:PutInventoryConfiguration", "s3:PutObject"):
         put(guest, configuration())
-        listing = refused(guest.list_bucket_inventory_configurations, Bucket="photos")
+        listing = error_of(guest.list_bucket_inventory_configurations, Bucket="photos")
         assert listing == ("AccessDenied", 403)
     s3.delete_bucket_inventory_configuration(Bucket="photos", Id="daily")

@@ -9,12 +9,12 @@ from collections.abc import Iterator
 from typing import Any
 
 import boto3
-import httpx
 import pytest
 from botocore.awsrequest import AWSPreparedRequest
 from botocore.config import Config
 
 from tests.fakes.s3_server import (
+    HTTP,
     ROOT,
     ROOT_SECRET,
     FakeSettings,
@@ -85,22 +85,22 @@ def test_presigned_urls_and_forms_reach_bucket_named_like_a_server_path(
     for name, key, page in (("health", "live", b"status"), ("metrics", "", b"up 1")):
         s3.create_bucket(Bucket=name)
         form = signs.generate_presigned_post(name, "live")
-        sent = httpx.post(form["url"], data=form["fields"], files={"file": b"an object"})
+        sent = HTTP.post(form["url"], data=form["fields"], files={"file": b"an object"})
         assert sent.status_code == 204
         asked = ("get_object", {"Key": key}) if key else ("list_objects", {})
         link = signs.generate_presigned_url(asked[0], Params={"Bucket": name, **asked[1]})
-        assert (b"an object" if key else b"<Key>live</Key>") in httpx.get(link).content
+        assert (b"an object" if key else b"<Key>live</Key>") in HTTP.get(link).content
         # An unsigned request gets the server's own page, even if the bucket is public.
-        everybody = {"Effect": "Allow", "Principal": "*", "Action": "s3:*"}
-        everybody["Resource"] = [f"arn:aws:s3:::{name}", f"arn:aws:s3:::{name}/*"]  # type: ignore[assignment]
-        s3.put_bucket_policy(Bucket=name, Policy=json.dumps({"Statement": everybody}))
+        all_users = {"Effect": "Allow", "Principal": "*", "Action": "s3:*"}
+        all_users["Resource"] = [f"arn:aws:s3:::{name}", f"arn:aws:s3:::{name}/*"]  # type: ignore[assignment]
+        s3.put_bucket_policy(Bucket=name, Policy=json.dumps({"Statement": all_users}))
         plain = f"http://127.0.0.1:{world.port}/{name}"
         for headers in ({}, {"Authorization": "Bearer of-a-monitoring-system"}):
-            assert page in httpx.get(f"{plain}/{key}".rstrip("/"), headers=headers).content
+            assert page in HTTP.get(f"{plain}/{key}".rstrip("/"), headers=headers).content
         s3.put_object(Bucket=name, Key="other", Body=b"for all")
-        assert httpx.get(f"{plain}/other").content == b"for all"
+        assert HTTP.get(f"{plain}/other").content == b"for all"
         for deleted in ("live", "other"):
-            assert httpx.delete(f"{plain}/{deleted}").status_code == 204
+            assert HTTP.delete(f"{plain}/{deleted}").status_code == 204
         s3.delete_bucket(Bucket=name)
 
 

@@ -10,10 +10,9 @@ import pytest
 
 from node.buckets.outbox import Outbox
 from node.model.notifications import Event
-from tests.contract.test_s3_configuration import refused
-from tests.fakes.s3_server import FakeSettings, S3TestServer, client_of, listening
+from tests.fakes.s3_server import FakeSettings, S3TestServer, client_of, error_of, listening
 
-AT = {"Bucket": "told"}
+AT = {"Bucket": "events"}
 QUEUED: list[Event] = []  # added to the outbox since the last `configure`
 
 
@@ -80,7 +79,7 @@ def test_each_kind_of_write_has_its_event(world: S3TestServer) -> None:
     assert (event["eventVersion"], event["eventSource"]) == ("2.5", "aws:s3")
     assert event["eventTime"].endswith("Z") and event["requestParameters"]["sourceIPAddress"]
     about = event["s3"]
-    assert (about["configurationId"], about["bucket"]["arn"]) == ("hook-2", "arn:aws:s3:::told")
+    assert (about["configurationId"], about["bucket"]["arn"]) == ("hook-2", "arn:aws:s3:::events")
     assert (about["object"]["key"], about["object"]["size"]) == ("a+b", 3)
 
 
@@ -126,8 +125,8 @@ def test_events_in_versioned_bucket(world: S3TestServer) -> None:
 
 def test_invalid_configurations_are_rejected(world: S3TestServer) -> None:
     put = client_of(world).put_bucket_notification_configuration
-    for wrong, answer in (
-        (queue("nobody", "ObjectCreated:*"), ("InvalidArgument", 400)),
+    for wrong, response in (
+        (queue("unknown", "ObjectCreated:*"), ("InvalidArgument", 400)),
         (queue("hook", "ObjectTagging:*"), ("NotImplemented", 501)),
         (queue("hook", "ObjectCreated:*", middle="x"), ("InvalidArgument", 400)),
         (
@@ -136,4 +135,4 @@ def test_invalid_configurations_are_rejected(world: S3TestServer) -> None:
         ),
     ):
         document = {"QueueConfigurations": [wrong]}
-        assert refused(put, **AT, NotificationConfiguration=document) == answer, wrong
+        assert error_of(put, **AT, NotificationConfiguration=document) == response, wrong

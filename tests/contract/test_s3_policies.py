@@ -8,13 +8,19 @@ import urllib.error
 import urllib.request
 from typing import Any
 
-import httpx
 import pytest
 
-from iam.model import canonical_id
 from node.errors import QuorumLost
-from tests.contract.test_s3_configuration import refused, tag_set
-from tests.fakes.s3_server import GUEST_ARN, FakeSettings, S3TestServer, client_of, listening
+from tests.contract.test_s3_configuration import tag_set
+from tests.fakes.s3_server import (
+    GUEST_ARN,
+    HTTP,
+    FakeSettings,
+    S3TestServer,
+    client_of,
+    error_of,
+    listening,
+)
 
 DENIED = ("AccessDenied", 403)
 
@@ -44,12 +50,12 @@ def put(s3: Any, bucket: str, *statements: dict[str, Any]) -> str:
 
 
 def test_a_policy_reads_back_as_it_was_written(s3: Any, bucket: str) -> None:
-    assert refused(s3.get_bucket_policy, Bucket=bucket) == ("NoSuchBucketPolicy", 404)
+    assert error_of(s3.get_bucket_policy, Bucket=bucket) == ("NoSuchBucketPolicy", 404)
     text = put(s3, bucket, statement(bucket, "s3:GetObject"))
     assert s3.get_bucket_policy(Bucket=bucket)["Policy"] == text
     s3.delete_bucket_policy(Bucket=bucket)
     s3.delete_bucket_policy(Bucket=bucket)
-    assert refused(s3.get_bucket_policy, Bucket=bucket) == ("NoSuchBucketPolicy", 404)
+    assert error_of(s3.get_bucket_policy, Bucket=bucket) == ("NoSuchBucketPolicy", 404)
 
 
 def test_malformed_policies_are_rejected(s3: Any, bucket: str) -> None:
@@ -64,39 +70,41 @@ def test_malformed_policies_are_rejected(s3: Any, bucket: str) -> None:
         {name: value for name, value in good.items() if name != "Principal"},
     ):
         text = json.dumps({"Version": "2012-10-17", "Statement": [bad]})
-        answer = refused(s3.put_bucket_policy, Bucket=bucket, Policy=text)
-        assert answer == ("MalformedPolicy", 400), bad
-    assert refused(s3.get_bucket_policy, Bucket=bucket)[0] == "NoSuchBucketPolicy"
+        response = error_of(s3.put_bucket_policy, Bucket=bucket, Policy=text)
+        assert response == ("MalformedPolicy", 400), bad
+    assert error_of(s3.get_bucket_policy, Bucket=bucket)[0] == "NoSuchBucketPolicy"
 
 
-def test_anonymous_requests_where_a_policy_allows_them(s3: Any, nobody: Any, bucket: str) -> None:
+def test_anonymous_requests_where_a_policy_allows_them(
+    s3: Any, anonymous: Any, bucket: str
+) -> None:
     name = {"Bucket": bucket, "Key": "k"}
-    assert refused(nobody.get_object, **name) == DENIED
+    assert error_of(anonymous.get_object, **name) == DENIED
     put(s3, bucket, statement(bucket, ["s3:GetObject", "s3:DeleteObject"]))
-    assert nobody.get_object(**name)["Body"].read() == b"content"
+    assert anonymous.get_object(**name)["Body"].read() == b"content"
     for call, arguments in (
-        (nobody.put_object, {**name, "Body": b"x"}),
-        (nobody.list_objects_v2, {"Bucket": bucket}),
-        (nobody.get_object, {"Bucket": bucket, "Key": "not there"}),  # a 404 needs s3:ListBucket
-        (nobody.get_object_tagging, name),
-        (nobody.get_bucket_policy, {"Bucket": bucket}),
+        (anonymous.put_object, {**name, "Body": b"x"}),
+        (anonymous.list_objects_v2, {"Bucket": bucket}),
+        (anonymous.get_object, {"Bucket": bucket, "Key": "not there"}),  # a 404 needs s3:ListBucket
+        (anonymous.get_object_tagging, name),
+        (anonymous.get_bucket_policy, {"Bucket": bucket}),
     ):
-        assert refused(call, **arguments) == DENIED
+        assert error_of(call, **arguments) == DENIED
     listed = {"Objects": [{"Key": "k"}]}
-    assert nobody.delete_objects(Bucket=bucket, Delete=listed)["Deleted"] == [{"Key": "k"}]
+    assert anonymous.delete_objects(Bucket=bucket, Delete=listed)["Deleted"] == [{"Key": "k"}]
     put(s3, bucket, statement(bucket, "s3:*"))
-    nobody.put_object(**name, Body=b"by nobody")
-    assert nobody.get_object(**name)["Body"].read() == b"by nobody"
-    assert refused(nobody.list_buckets) == DENIED
-    assert refused(nobody.get_object, Bucket="no-such-bucket", Key="k") == ("NoSuchBucket", 404)
+    anonymous.put_object(**name, Body=b"by anonymous")
+    assert anonymous.get_object(**name)["Body"].read() == b"by anonymous"
+    assert error_of(anonymous.list_buckets) == DENIED
+    assert error_of(anonymous.get_object, Bucket="no-such-bucket", Key="k") == ("NoSuchBucket", 404)
 
 
 @pytest.mark.parametrize(
-    ("proxies", "said", "inside"),
+    ("proxies", "forwarded", "inside"),
     [((), "10.1.2.3", False), (("127.0.0.0/8",), "10.1.2.3", True), (("127.0.0.0/8",), "", False)],
 )
 def test_source_ip_header_is_used_only_from_trusted_proxy(
-    proxies: tuple[str, ...], said: str, inside: bool
+    proxies: tuple[str, ...], forwarded: str, inside: bool
 ) -> None:
     with listening(S3TestServer(FakeSettings(trusted_proxies=proxies))) as world:
         s3 = client_of(world)
@@ -104,26 +112,32 @@ def test_source_ip_header_is_used_only_from_trusted_proxy(
         s3.put_object(Bucket="photos", Key="k", Body=b"content")
         within = {"Condition": {"IpAddress": {"aws:SourceIp": "10.0.0.0/8"}}}
         put(s3, "photos", statement("photos", "s3:GetObject", **within))
-        headers = {"X-Forwarded-For": said, "X-Real-IP": "10.1.2.3", "Forwarded": "for=10.1.2.3"}
-        answer = httpx.get(f"http://127.0.0.1:{world.port}/photos/k", headers=headers)
-    assert answer.status_code == (200 if inside else 403)
+        headers = {
+            "X-Forwarded-For": forwarded,
+            "X-Real-IP": "10.1.2.3",
+            "Forwarded": "for=10.1.2.3",
+        }
+        response = HTTP.get(f"http://127.0.0.1:{world.port}/photos/k", headers=headers)
+    assert response.status_code == (200 if inside else 403)
 
 
-def test_an_explicit_deny_wins(world: S3TestServer, s3: Any, guest: Any, bucket: str) -> None:
+def test_an_explicit_deny_wins(
+    guest_id: str, world: S3TestServer, s3: Any, guest: Any, bucket: str
+) -> None:
     name = {"Bucket": bucket, "Key": "k"}
     with world.guest_allowed("s3:GetObject"):
         assert guest.get_object(**name)["Body"].read() == b"content"
-        for principal in ("*", {"AWS": GUEST_ARN}, {"CanonicalUser": canonical_id("guest")}):
+        for principal in ("*", {"AWS": GUEST_ARN}, {"CanonicalUser": guest_id}):
             put(
                 s3,
                 bucket,
                 statement(bucket, "s3:*"),
                 statement(bucket, "s3:GetObject", principal, Effect="Deny"),
             )
-            assert refused(guest.get_object, **name) == DENIED
+            assert error_of(guest.get_object, **name) == DENIED
             guest.get_object_tagging(**name)
         put(s3, bucket, statement(bucket, "s3:*", {"AWS": GUEST_ARN}, Effect="Deny"))
-        assert refused(guest.get_object, **name) == DENIED
+        assert error_of(guest.get_object, **name) == DENIED
         assert s3.get_object(**name)["Body"].read() == b"content"  # root cannot be locked out
 
 
@@ -147,11 +161,11 @@ def test_conditions_on_tags(s3: Any, guest: Any, bucket: str) -> None:
     )
     name = {"Bucket": bucket, "Key": "k"}
     assert guest.get_object(**name)["Body"].read() == b"content"
-    assert refused(guest.put_object_tagging, **name, Tagging=tag_set(open="maybe")) == DENIED
-    assert refused(guest.put_object_tagging, **name, Tagging=tag_set()) == DENIED
+    assert error_of(guest.put_object_tagging, **name, Tagging=tag_set(open="maybe")) == DENIED
+    assert error_of(guest.put_object_tagging, **name, Tagging=tag_set()) == DENIED
     guest.put_object_tagging(**name, Tagging=tag_set(open="no"))
-    assert refused(guest.get_object, **name) == DENIED
-    assert refused(guest.get_object, Bucket=bucket, Key="none") == DENIED
+    assert error_of(guest.get_object, **name) == DENIED
+    assert error_of(guest.get_object, Bucket=bucket, Key="none") == DENIED
 
 
 def test_unreadable_policy_gives_503_instead_of_403(
@@ -160,14 +174,15 @@ def test_unreadable_policy_gives_503_instead_of_403(
     put(s3, bucket, statement(bucket, "s3:GetObject"))
     name = {"Bucket": bucket, "Key": "k"}
     wrong = client_of(world, world.guest_key[0], "wrong")
-    assert refused(wrong.get_object, **name) == ("SignatureDoesNotMatch", 403)
+    assert error_of(wrong.get_object, **name) == ("SignatureDoesNotMatch", 403)
     world.store.failure = QuorumLost("the drives are away")
     try:
-        assert refused(guest.get_object, **name) == ("ServiceUnavailable", 503)
+        assert error_of(guest.get_object, **name) == ("ServiceUnavailable", 503)
     finally:
         world.store.failure = None
 
 
+@pytest.mark.usefixtures("guest")
 def test_policy_status(s3: Any, bucket: str) -> None:
     def public() -> bool:
         return s3.get_bucket_policy_status(Bucket=bucket)["PolicyStatus"]["IsPublic"]  # type: ignore[no-any-return]
@@ -188,24 +203,24 @@ def test_policy_status(s3: Any, bucket: str) -> None:
     assert not public()
 
 
-def test_public_access_block(s3: Any, guest: Any, nobody: Any, bucket: str) -> None:
+def test_public_access_block(s3: Any, guest: Any, anonymous: Any, bucket: str) -> None:
     missing = ("NoSuchPublicAccessBlockConfiguration", 404)
-    assert refused(s3.get_public_access_block, Bucket=bucket) == missing
+    assert error_of(s3.get_public_access_block, Bucket=bucket) == missing
     put(s3, bucket, statement(bucket, "s3:GetObject"))
     name = {"Bucket": bucket, "Key": "k"}
     flags = {"BlockPublicPolicy": True, "RestrictPublicBuckets": True, "IgnorePublicAcls": False}
     s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration=flags)
     found = s3.get_public_access_block(Bucket=bucket)["PublicAccessBlockConfiguration"]
     assert found == flags
-    assert refused(nobody.get_object, **name) == DENIED  # RestrictPublicBuckets
+    assert error_of(anonymous.get_object, **name) == DENIED  # RestrictPublicBuckets
     assert guest.get_object(**name)["Body"].read() == b"content"
     public = json.dumps({"Statement": statement(bucket, "s3:GetObject")})
-    assert refused(s3.put_bucket_policy, Bucket=bucket, Policy=public) == DENIED
+    assert error_of(s3.put_bucket_policy, Bucket=bucket, Policy=public) == DENIED
     put(s3, bucket, statement(bucket, "s3:GetObject", {"AWS": GUEST_ARN}))
     s3.delete_public_access_block(Bucket=bucket)
-    assert refused(s3.get_public_access_block, Bucket=bucket) == missing
+    assert error_of(s3.get_public_access_block, Bucket=bucket) == missing
     put(s3, bucket, statement(bucket, "s3:GetObject"))
-    url = f"{nobody.meta.endpoint_url}/{bucket}/k"
+    url = f"{anonymous.meta.endpoint_url}/{bucket}/k"
     assert urllib.request.urlopen(url, timeout=10).read() == b"content"
     with pytest.raises(urllib.error.HTTPError) as error:
         urllib.request.urlopen(f"{url}?response-content-type=text/html", timeout=10)

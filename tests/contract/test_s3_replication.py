@@ -14,13 +14,13 @@ from node.model.replication import REPLICA_HEADER
 from node.remote_s3.client import RemoteBucket
 from node.runtime.http import HttpClient
 from node.runtime.system import SystemClock
-from tests.contract.test_s3_configuration import refused
 from tests.fakes.s3_server import (
     ROOT,
     ROOT_SECRET,
     FakeSettings,
     S3TestServer,
     client_of,
+    error_of,
     listening,
 )
 
@@ -69,9 +69,9 @@ def test_configuration_round_trip(world: S3TestServer) -> None:
     document = configure(world, rule(), rule("far", "arn:aws:s3:far::other", Priority=2))
     assert client.get_bucket_replication(**AT)["ReplicationConfiguration"] == document
     suspend = {"VersioningConfiguration": {"Status": "Suspended"}}
-    assert refused(client.put_bucket_versioning, **AT, **suspend) == ("InvalidBucketState", 409)
+    assert error_of(client.put_bucket_versioning, **AT, **suspend) == ("InvalidBucketState", 409)
     client.delete_bucket_replication(**AT)
-    missing = refused(client.get_bucket_replication, **AT)
+    missing = error_of(client.get_bucket_replication, **AT)
     assert missing == ("ReplicationConfigurationNotFoundError", 404)
     assert status_of(world, "k") == ""
 
@@ -98,7 +98,7 @@ def test_invalid_configurations_are_rejected(world: S3TestServer) -> None:
     tag = {"Tag": {"Key": "x", "Value": "1"}}
     slow = {"Bucket": "arn:aws:s3:::there", "Metrics": {"Status": "Enabled"}}
     without = {k: v for k, v in rule().items() if k != "Priority"}
-    for wrong, answer in (
+    for wrong, response in (
         ([rule(bucket="there")], ("InvalidArgument", 400)),
         ([rule(bucket="arn:aws:s3:nowhere::there")], ("InvalidRequest", 400)),
         ([rule(), rule()], ("InvalidArgument", 400)),
@@ -112,9 +112,9 @@ def test_invalid_configurations_are_rejected(world: S3TestServer) -> None:
         ([rule(Status="On")], ("MalformedXML", 400)),
     ):
         document = {"Role": "r", "Rules": wrong}
-        assert refused(put, **AT, ReplicationConfiguration=document) == answer, wrong
+        assert error_of(put, **AT, ReplicationConfiguration=document) == response, wrong
     document = {"Role": "r", "Rules": [rule()]}
-    assert refused(put, Bucket="plain", ReplicationConfiguration=document)[0] == "InvalidRequest"
+    assert error_of(put, Bucket="plain", ReplicationConfiguration=document)[0] == "InvalidRequest"
 
 
 def test_a_version_arrives_over_real_connections(world: S3TestServer) -> None:
@@ -131,8 +131,8 @@ def test_a_version_arrives_over_real_connections(world: S3TestServer) -> None:
         )
         there = RemoteBucket(remote, bucket, HttpClient().send, SystemClock())
         headers = {REPLICA_HEADER: replica, "x-amz-meta-a": "grün"}
-        answer = await there.call("PUT", "x/../y +ü", headers=headers, body=data(), size=5)
-        assert answer.headers["x-amz-version-id"] == ID
+        response = await there.call("PUT", "x/../y +ü", headers=headers, body=data(), size=5)
+        assert response.headers["x-amz-version-id"] == ID
 
     configure(world, rule())
     asyncio.run(bring("copied"))
@@ -146,4 +146,4 @@ def test_a_version_arrives_over_real_connections(world: S3TestServer) -> None:
     with pytest.raises(TargetFailed, match="answered 403 SignatureDoesNotMatch"):
         asyncio.run(bring("copied", secret="wrong"))
     with pytest.raises(TargetFailed, match="answered 404 NoSuchBucket"):
-        asyncio.run(bring("nobody"))
+        asyncio.run(bring("unknown"))

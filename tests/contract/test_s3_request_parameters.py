@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
-import botocore.session
 import httpx
 import pytest
 
@@ -15,14 +14,15 @@ from node.errors import CodedError
 from node.s3 import routing
 from node.s3.messages import header_support
 from node.s3.operations.table import IMPLEMENTED
-from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, client_of, listening
+from tests.fakes.response_schema import service_model
+from tests.fakes.s3_server import HTTP, ROOT, ROOT_SECRET, S3TestServer, client_of, listening
 from tests.sim.asks import Ask, s3_asks
 
-MODEL = botocore.session.get_session().get_service_model("s3")
+MODEL = service_model()
 HOST = "127.0.0.1:9000"
 
 
-def said(operation: str) -> dict[str, str]:
+def parameters_of(operation: str) -> dict[str, str]:
     """Maps the operation's header and query parameter names to their locations."""
     if operation not in MODEL.operation_names:
         return {}
@@ -71,7 +71,7 @@ def send(world: S3TestServer, wanted: Ask) -> httpx.Response:
     )
     query = f"?{encode_pairs(wanted.query)}" if wanted.query else ""
 
-    async def answer() -> httpx.Response:
+    async def response() -> httpx.Response:
         transport = httpx.ASGITransport(world.app, raise_app_exceptions=False)
         async with httpx.AsyncClient(transport=transport) as client:
             return await client.request(
@@ -81,7 +81,7 @@ def send(world: S3TestServer, wanted: Ask) -> httpx.Response:
                 content=wanted.body,
             )
 
-    return world.in_loop(answer())
+    return world.in_loop(response())
 
 
 def plain(method: str, path: str, body: bytes = b"", **more: Any) -> Ask:
@@ -155,7 +155,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> set[str]:
     return found
 
 
-@pytest.mark.parametrize("operation", [row.name for row in IMPLEMENTED if said(row.name)])
+@pytest.mark.parametrize("operation", [row.name for row in IMPLEMENTED if parameters_of(row.name)])
 def test_every_parameter_is_read_rejected_or_listed_as_ignored(
     world: S3TestServer, operation: str, asked: set[str]
 ) -> None:
@@ -167,7 +167,7 @@ def test_every_parameter_is_read_rejected_or_listed_as_ignored(
         | header_support.IGNORED_IN.get(operation, {}).keys()
         | ELSEWHERE
     )
-    for name, where in said(operation).items():
+    for name, where in parameters_of(operation).items():
         if name.lower() in asked | harmless:
             continue
         # The server did not look it up, so when it is present the server must read it or reject it.
@@ -175,16 +175,16 @@ def test_every_parameter_is_read_rejected_or_listed_as_ignored(
             changed = replace(wanted, headers={**wanted.headers, name: "?"})
         else:
             changed = replace(wanted, query=(*wanted.query, (name, "?")))
-        answer = send(world, changed)
+        response = send(world, changed)
         if (
             name.lower() not in header_support.SUPPORTED
             and where == "header"
             and name.startswith("x-amz-")
         ):
-            assert (answer.status_code, name in answer.text) == (501, True), name
+            assert (response.status_code, name in response.text) == (501, True), name
             continue
-        refused = answer.status_code >= 400 > fine
-        assert name.lower() in asked or refused, f"nobody reads {name}"
+        refused = response.status_code >= 400 > fine
+        assert name.lower() in asked or refused, f"{name} is never read"
 
 
 def test_header_tables_are_disjoint_and_in_the_model() -> None:
@@ -194,7 +194,7 @@ def test_header_tables_are_disjoint_and_in_the_model() -> None:
         header_support.IGNORED.keys(),
     )
     assert sum(map(len, tables)) == len(frozenset[str]().union(*tables))
-    known = {name.lower() for row in IMPLEMENTED for name in said(row.name)}
+    known = {name.lower() for row in IMPLEMENTED for name in parameters_of(row.name)}
     assert header_support.REFUSED.keys() | header_support.IGNORED.keys() <= known, (
         "S3 has no such header"
     )
@@ -224,11 +224,11 @@ def test_unknown_header_that_implies_a_guarantee_is_rejected(
     world: S3TestServer, name: str, taken: bool
 ) -> None:
     put = example(world, "PutObject")
-    answer = send(world, replace(put, headers={name: "1"}))
-    assert answer.status_code == (200 if taken else 501)
+    response = send(world, replace(put, headers={name: "1"}))
+    assert response.status_code == (200 if taken else 501)
     if not taken:
-        assert "<Code>NotImplemented</Code>" in answer.text
-        assert f"<Header>{name}</Header>" in answer.text
+        assert "<Code>NotImplemented</Code>" in response.text
+        assert f"<Header>{name}</Header>" in response.text
 
 
 def test_event_hold_is_rejected_in_header_and_query(world: S3TestServer) -> None:
@@ -242,15 +242,14 @@ def test_event_hold_is_rejected_in_header_and_query(world: S3TestServer) -> None
     assert send(world, plain("HEAD", path)).status_code == 404
 
 
-def test_unsupported_header_is_rejected_as_form_field() -> None:
-    with listening(S3TestServer()) as world:
-        s3 = client_of(world)
-        s3.create_bucket(Bucket="forms")
-        fields = {"x-amz-object-lock-event-hold": "ON"}
-        form = s3.generate_presigned_post("forms", "k", Fields=fields, Conditions=[fields])
-        answer = httpx.post(form["url"], data=form["fields"], files={"file": b"x"})
-        assert (answer.status_code, "event-hold" in answer.text) == (501, True)
-        assert "Contents" not in s3.list_objects_v2(Bucket="forms")
+def test_unsupported_header_is_rejected_as_form_field(world: S3TestServer) -> None:
+    s3 = client_of(world)
+    s3.create_bucket(Bucket="forms")
+    fields = {"x-amz-object-lock-event-hold": "ON"}
+    form = s3.generate_presigned_post("forms", "k", Fields=fields, Conditions=[fields])
+    response = HTTP.post(form["url"], data=form["fields"], files={"file": b"x"})
+    assert (response.status_code, "event-hold" in response.text) == (501, True)
+    assert "Contents" not in s3.list_objects_v2(Bucket="forms")
 
 
 def test_hand_parsed_documents_match_the_model() -> None:

@@ -8,8 +8,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-import botocore.session
-import httpx
 import pytest
 from botocore import UNSIGNED
 from botocore.config import Config
@@ -19,9 +17,8 @@ from node.s3.authorization import requester_pays
 from node.s3.operations.table import IMPLEMENTED
 from node.s3.types import Level
 from tests.contract.test_iam_botocore import document
-from tests.contract.test_s3_configuration import refused
-from tests.fakes.response_schema import check_response
-from tests.fakes.s3_server import S3TestServer, listening
+from tests.fakes.response_schema import service_model
+from tests.fakes.s3_server import HTTP, S3TestServer, error_of, listening
 
 DENIED = ("AccessDenied", 403)
 PAYS = {"RequestPayer": "requester"}
@@ -36,7 +33,7 @@ class Callers:
     stranger: Any  # another account
     stranger_by_version_2: Any  # boto3's default for presigning
     strangers_key: tuple[str, str]
-    nobody: Any
+    anonymous: Any
 
 
 def set_payer(owner: Any, payer: str) -> None:
@@ -49,18 +46,11 @@ def callers() -> Iterator[Callers]:
     world = S3TestServer()
 
     def client(key: str = "", secret: str = "", version: Any = "s3v4") -> Any:
-        found = world.client("s3", key, secret, config=Config(signature_version=version))
-        found.meta.events.register("before-parse.s3", check_response)
-        return found
-
-    def account(name: str) -> tuple[str, str]:
-        deadline = world.clock.monotonic() + 10
-        made = world.in_loop(world.identity.changes.create_account(name, deadline=deadline))
-        return made.access_keys[0].id, made.access_keys[0].secret
+        return world.client("s3", key, secret, config=Config(signature_version=version))
 
     with listening(world):
-        keys = account("red")
-        blue = account("blue")
+        keys = world.create_account("red")[1]
+        blue = world.create_account("blue")[1]
         owner, stranger = client(*keys), client(*blue)
         iam = world.client("iam", *keys)
         iam.create_user(UserName="sam")
@@ -84,7 +74,7 @@ def callers() -> Iterator[Callers]:
             stranger=stranger,
             stranger_by_version_2=client(*blue, version="s3"),
             strangers_key=blue,
-            nobody=client(version=UNSIGNED),
+            anonymous=client(version=UNSIGNED),
         )
 
 
@@ -93,21 +83,21 @@ def test_only_owning_account_sets_payer(callers: Callers) -> None:
     assert stranger.get_bucket_request_payment(**OWN)["Payer"] == "BucketOwner"
     assert owner.get_bucket_request_payment(**BUCKET)["Payer"] == "Requester"
     wrong = {"RequestPaymentConfiguration": {"Payer": "requester"}}
-    assert refused(owner.put_bucket_request_payment, **BUCKET, **wrong) == ("MalformedXML", 400)
-    for other in (stranger, callers.nobody):  # although the policy allows it
+    assert error_of(owner.put_bucket_request_payment, **BUCKET, **wrong) == ("MalformedXML", 400)
+    for other in (stranger, callers.anonymous):  # although the policy allows it
         with pytest.raises(other.exceptions.ClientError, match="AccessDenied"):
             set_payer(other, "BucketOwner")
     assert owner.get_bucket_request_payment(**BUCKET)["Payer"] == "Requester"
     set_payer(callers.colleague, "BucketOwner")
     assert owner.get_bucket_request_payment(**BUCKET)["Payer"] == "BucketOwner"
     assert stranger.get_object(**KEY)["Body"].read() == b"content"
-    assert callers.nobody.get_object(**KEY)["Body"].read() == b"content"
+    assert callers.anonymous.get_object(**KEY)["Body"].read() == b"content"
     set_payer(owner, "Requester")
-    assert refused(stranger.get_object, **KEY) == DENIED
+    assert error_of(stranger.get_object, **KEY) == DENIED
 
 
 @pytest.mark.parametrize(
-    ("name", "arguments", "told"),
+    ("name", "arguments", "reported"),
     [
         ("put_object", {**KEY, "Body": b"content"}, True),
         ("get_object", KEY, True),
@@ -122,14 +112,14 @@ def test_only_owning_account_sets_payer(callers: Callers) -> None:
     ],
 )
 def test_other_accounts_must_agree_to_pay(
-    callers: Callers, name: str, arguments: dict[str, Any], told: bool
+    callers: Callers, name: str, arguments: dict[str, Any], reported: bool
 ) -> None:
     for free in (callers.owner, callers.colleague):
         assert "RequestCharged" not in getattr(free, name)(**arguments)
     ask = getattr(callers.stranger, name)
-    assert refused(ask, **arguments) == DENIED
-    assert refused(getattr(callers.nobody, name), **arguments, **PAYS) == DENIED
-    assert ask(**arguments, **PAYS).get("RequestCharged") == ("requester" if told else None)
+    assert error_of(ask, **arguments) == DENIED
+    assert error_of(getattr(callers.anonymous, name), **arguments, **PAYS) == DENIED
+    assert ask(**arguments, **PAYS).get("RequestCharged") == ("requester" if reported else None)
 
 
 def test_bucket_metadata_requests_are_free(callers: Callers) -> None:
@@ -143,9 +133,9 @@ def test_paying_grants_no_access(callers: Callers) -> None:
     callers.owner.put_bucket_request_payment(Bucket="closed", **paid)
     with pytest.raises(callers.stranger.exceptions.ClientError) as error:
         callers.stranger.list_objects_v2(Bucket="closed", **PAYS)
-    answer = error.value.response
-    assert answer["Error"]["Message"] == "Access Denied"  # without a hint to pay
-    assert "x-amz-request-charged" not in answer["ResponseMetadata"]["HTTPHeaders"]
+    response = error.value.response
+    assert response["Error"]["Message"] == "Access Denied"  # without a hint to pay
+    assert "x-amz-request-charged" not in response["ResponseMetadata"]["HTTPHeaders"]
 
 
 def test_presigned_urls(callers: Callers) -> None:
@@ -163,39 +153,39 @@ def test_presigned_urls(callers: Callers) -> None:
         (by_version_4, {"x-amz-request-payer": "requester"}),
     ):
         assert headers or "x-amz-request-payer=requester" in url
-        answer = httpx.get(url, headers=headers)
-        assert (answer.status_code, answer.content) == (200, b"content")
-        assert answer.headers["x-amz-request-charged"] == "requester"
-    assert httpx.get(by_version_4).status_code == 403
+        response = HTTP.get(url, headers=headers)
+        assert (response.status_code, response.content) == (200, b"content")
+        assert response.headers["x-amz-request-charged"] == "requester"
+    assert HTTP.get(by_version_4).status_code == 403
     for client in (callers.stranger, callers.stranger_by_version_2):
         url = client.generate_presigned_url("get_object", Params=KEY)
-        assert httpx.get(url).status_code == 403
-    assert httpx.get(callers.owner.generate_presigned_url("get_object", Params=KEY)).is_success
+        assert HTTP.get(url).status_code == 403
+    assert HTTP.get(callers.owner.generate_presigned_url("get_object", Params=KEY)).is_success
 
 
 def test_copy_from_requester_pays_bucket(callers: Callers) -> None:
     stranger = callers.stranger
     copy = {**OWN, "Key": "copy", "CopySource": KEY}
-    assert refused(stranger.copy_object, **copy) == DENIED
+    assert error_of(stranger.copy_object, **copy) == DENIED
     assert stranger.copy_object(**copy, **PAYS)["RequestCharged"] == "requester"
-    answer = stranger.get_object(**OWN, Key="copy", **PAYS)  # its own bucket is free
-    assert answer["Body"].read() == b"content" and "RequestCharged" not in answer
+    response = stranger.get_object(**OWN, Key="copy", **PAYS)  # its own bucket is free
+    assert response["Body"].read() == b"content" and "RequestCharged" not in response
 
 
 def test_each_key_of_a_delete_is_refused(callers: Callers) -> None:
     callers.owner.put_object(**BUCKET, Key="many", Body=b"")
     many = {**BUCKET, "Delete": {"Objects": [{"Key": "many"}, {"Key": "others"}]}}
-    answer = callers.stranger.delete_objects(**many)
-    assert [error["Code"] for error in answer["Errors"]] == ["AccessDenied"] * 2
-    assert "RequestCharged" not in answer
+    response = callers.stranger.delete_objects(**many)
+    assert [error["Code"] for error in response["Errors"]] == ["AccessDenied"] * 2
+    assert "RequestCharged" not in response
     callers.owner.head_object(**BUCKET, Key="many")
-    answer = callers.stranger.delete_objects(**many, **PAYS)
-    assert len(answer["Deleted"]) == 2 and answer["RequestCharged"] == "requester"
+    response = callers.stranger.delete_objects(**many, **PAYS)
+    assert len(response["Deleted"]) == 2 and response["RequestCharged"] == "requester"
 
 
 def test_charged_operations_match_model() -> None:
     """The lists of charged operations match botocore's model."""
-    model = botocore.session.get_session().get_service_model("s3")
+    model = service_model()
     listings, silent = set(), set()
     for row in IMPLEMENTED:
         if row.name not in model.operation_names:

@@ -29,10 +29,10 @@ class Keys:
 
 
 @dataclass(slots=True)
-class Stage:
+class Setup:
     """A bucket, object and upload of root. `guest` has no permissions, and `ended` is an expired root session."""
 
-    asker: RawClient
+    client: RawClient
     upload: str
     guest: Keys
     ended: Keys
@@ -68,47 +68,44 @@ class Stage:
 
     @property
     def host(self) -> str:
-        return f"{self.asker.host}:{self.asker.port}"
+        return f"{self.client.host}:{self.client.port}"
 
 
 @pytest.fixture(scope="module")
-def stage() -> Iterator[Stage]:
+def setup() -> Iterator[Setup]:
     world = S3TestServer()
     with listening(world):
-        asker = RawClient("127.0.0.1", world.port, ROOT, ROOT_SECRET)
-        iam = world.client("iam")
-        iam.create_user(UserName="guest")
-        made = iam.create_access_key(UserName="guest")["AccessKey"]
-        by = world.clock.monotonic() + 10
+        client = RawClient("127.0.0.1", world.port, ROOT, ROOT_SECRET)
+        by = world.deadline()
         root = world.in_loop(world.identity.credential(ROOT, deadline=by)).caller
         session, token = world.in_loop(world.identity.sessions.of_caller(root, -1, deadline=by))
-        yield Stage(
-            asker,
-            asker.prepare(),
-            guest=Keys(key=made["AccessKeyId"], secret=made["SecretAccessKey"]),
+        yield Setup(
+            client,
+            client.prepare(),
+            guest=Keys(key=world.guest_key[0], secret=world.guest_key[1]),
             ended=Keys(key=session.access_key_id, secret=session.secret, token=token),
         )
 
 
-def test_authorized_request_succeeds(stage: Stage) -> None:
+def test_authorized_request_succeeds(setup: Setup) -> None:
     """The control for the rejections below."""
     case = Case(label="the object", method="GET", path=f"/{BUCKET}/{KEY}")
-    for right in (stage.signed(case), stage.link(case, age_s=30)):
-        answer = stage.asker.ask(right)
-        assert answer is not None and answer.body == b"content"
+    for right in (setup.signed(case), setup.link(case, age_s=30)):
+        response = setup.client.ask(right)
+        assert response is not None and response.body == b"content"
 
 
 @pytest.mark.parametrize("row", SIGNED, ids=ids)
-def test_unauthorized_request_is_rejected(row: Operation, stage: Stage) -> None:
-    case, signed = good(row, stage.upload), stage.signed
+def test_unauthorized_request_is_rejected(row: Operation, setup: Setup) -> None:
+    case, signed = good(row, setup.upload), setup.signed
     elsewhere = replace(case, path="/another-bucket")
     refused = [
         ("AccessDenied", 403, replace(case, secret="")),
-        ("AccessDenied", 403, signed(case, stage.guest)),
+        ("AccessDenied", 403, signed(case, setup.guest)),
         ("InvalidAccessKeyId", 403, signed(case, Keys(key="HFNOBODY"))),
         ("SignatureDoesNotMatch", 403, signed(case, Keys(secret=ROOT_SECRET[::-1]))),
-        ("ExpiredToken", 400, signed(case, stage.ended)),
-        ("AccessDenied", 403, stage.link(case, age_s=61)),
+        ("ExpiredToken", 400, signed(case, setup.ended)),
+        ("AccessDenied", 403, setup.link(case, age_s=61)),
         ("RequestTimeTooSkewed", 403, signed(case, late_s=LATE_S)),  # a replay
         ("RequestTimeTooSkewed", 403, signed(case, late_s=-LATE_S)),
         ("SignatureDoesNotMatch", 403, replace(case, secret="", raw=signed(elsewhere).raw)),
@@ -119,11 +116,11 @@ def test_unauthorized_request_is_rejected(row: Operation, stage: Stage) -> None:
         changed = case.body[:-1] + bytes([case.body[-1] ^ 1])
         refused.append(("XAmzContentSHA256Mismatch", 400, replace(signed(case), body=changed)))
     for code, status, wrong in refused:
-        answer = stage.asker.ask(wrong)
-        assert answer is not None
-        if row.name == "DeleteObjects" and code == "AccessDenied" and answer.status == 200:
+        response = setup.client.ask(wrong)
+        assert response is not None
+        if row.name == "DeleteObjects" and code == "AccessDenied" and response.status == 200:
             status = 200  # the error is reported for each key
-        assert answer.status == status, (code, answer)
-        assert answer.code == ("" if case.method == "HEAD" else code), (code, answer)
-    there = stage.asker.ask(Case(label="is it there", method="GET", path=f"/{BUCKET}/{KEY}"))
+        assert response.status == status, (code, response)
+        assert response.code == ("" if case.method == "HEAD" else code), (code, response)
+    there = setup.client.ask(Case(label="is it there", method="GET", path=f"/{BUCKET}/{KEY}"))
     assert there is not None and there.body == b"content"

@@ -10,8 +10,7 @@ from typing import Any
 import pytest
 
 from node.errors import QuorumLost
-from tests.contract.test_s3_configuration import refused
-from tests.fakes.s3_server import FakeSettings, S3TestServer, client_of, listening
+from tests.fakes.s3_server import FakeSettings, S3TestServer, client_of, error_of, listening
 
 SITE = {"Bucket": "site"}
 
@@ -53,8 +52,8 @@ def visit(
     connection = http.client.HTTPConnection("127.0.0.1", world.port, timeout=10)
     try:
         connection.request(method, path, headers={"Host": f"{bucket}.web.s3.test:1"} | headers)
-        answer = connection.getresponse()
-        return answer.status, answer.headers.get("Location", ""), answer.read().decode()
+        response = connection.getresponse()
+        return response.status, response.headers.get("Location", ""), response.read().decode()
     finally:
         connection.close()
 
@@ -86,7 +85,7 @@ def test_error_pages(world: S3TestServer) -> None:
     configure(world, **INDEX)
     status, _, text = visit(world, "/none")
     assert status == 404 and "<h1>404 Not Found</h1>" in text and "Code: NoSuchKey" in text
-    assert "NoSuchBucket" in visit(world, "/", bucket="nobody")[2]
+    assert "NoSuchBucket" in visit(world, "/", bucket="unknown")[2]
     assert "KeyTooLongError" in visit(world, f"/{'a' * 1020}/")[2]  # too long with the index suffix
     assert visit(world, f"/{'a' * 1020}")[0] == 404
     configure(world, **INDEX, ErrorDocument={"Key": "sorry.html"})
@@ -137,8 +136,8 @@ def test_object_redirect(world: S3TestServer) -> None:
         assert visit(world, "/moved.html") == (301, location, "")
         assert visit(world, "/moved.html", "HEAD") == (301, location, "")
     assert s3.get_object(**moved)["WebsiteRedirectLocation"] == location
-    answer = refused(s3.put_object, **moved, WebsiteRedirectLocation="example.com")
-    assert answer == ("InvalidRedirectLocation", 400)
+    response = error_of(s3.put_object, **moved, WebsiteRedirectLocation="example.com")
+    assert response == ("InvalidRedirectLocation", 400)
 
 
 def test_cors_applies_to_website(world: S3TestServer) -> None:
@@ -167,11 +166,11 @@ def test_configuration_round_trip_and_validation(world: S3TestServer) -> None:
         INDEX | {"RoutingRules": [{"Redirect": {}}]},
         INDEX | {"RoutingRules": [rule | {"Condition": {"HttpErrorCodeReturnedEquals": "200"}}]},
     ):
-        answer = refused(s3.put_bucket_website, **SITE, WebsiteConfiguration=wrong)
-        assert answer == ("InvalidArgument", 400), wrong
+        response = error_of(s3.put_bucket_website, **SITE, WebsiteConfiguration=wrong)
+        assert response == ("InvalidArgument", 400), wrong
     assert visit(world, "/") == (200, "", "home")
     s3.delete_bucket_website(**SITE)
-    assert refused(s3.get_bucket_website, **SITE) == ("NoSuchWebsiteConfiguration", 404)
+    assert error_of(s3.get_bucket_website, **SITE) == ("NoSuchWebsiteConfiguration", 404)
     assert "NoSuchWebsiteConfiguration" in visit(world, "/")[2]
 
 

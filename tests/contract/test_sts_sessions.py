@@ -10,7 +10,6 @@ import urllib.request
 from collections.abc import Iterator
 from typing import Any
 
-import httpx
 import pytest
 from botocore import UNSIGNED
 from botocore.config import Config
@@ -19,9 +18,9 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from iam import mfa
 from node import limits
-from tests.contract.test_iam_botocore import ACCOUNT, checked_answers, code_of, document, trust
+from tests.contract.test_iam_botocore import ACCOUNT, checked_responses, document, trust
 from tests.fakes.issuer import Issuer
-from tests.fakes.s3_server import S3TestServer, listening
+from tests.fakes.s3_server import HTTP, S3TestServer, error_of, listening
 
 SIGV4 = Config(signature_version="s3v4")  # boto3 presigns with version 2 by default
 CREDENTIALS = ("AccessKeyId", "SecretAccessKey", "SessionToken")
@@ -29,7 +28,7 @@ CREDENTIALS = ("AccessKeyId", "SecretAccessKey", "SessionToken")
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[S3TestServer]:
-    with checked_answers(), listening(S3TestServer()) as found:
+    with checked_responses(), listening(S3TestServer()) as found:
         yield found
 
 
@@ -44,14 +43,14 @@ def ahead(world: S3TestServer) -> Iterator[S3TestServer]:
     world.iam_clock.ahead_s = 0.0
 
 
-def session_of(answer: dict[str, Any]) -> list[str]:
-    return [answer["Credentials"][name] for name in CREDENTIALS]
+def session_of(response: dict[str, Any]) -> list[str]:
+    return [response["Credentials"][name] for name in CREDENTIALS]
 
 
 def status_of(url: str) -> tuple[int, str]:
     try:
-        with urllib.request.urlopen(url, timeout=30) as answer:
-            return answer.status, answer.read().decode()
+        with urllib.request.urlopen(url, timeout=30) as response:
+            return response.status, response.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.read().decode()
 
@@ -68,16 +67,16 @@ def test_session_has_user_permissions_until_key_is_deleted(world: S3TestServer, 
     s3.put_object(Bucket="sessions", Key="k", Body=b"content")
     url = s3.generate_presigned_url("get_object", Params={"Bucket": "sessions", "Key": "k"})
     assert status_of(url) == (200, "content")
-    assert code_of(world.client("sts", access_key, secret, token).get_session_token) == (
+    assert error_of(world.client("sts", access_key, secret, token).get_session_token) == (
         "AccessDenied",
         403,
     )
     form = s3.generate_presigned_post("sessions", "by-form")
     assert "x-amz-security-token" in form["fields"]
-    sent = httpx.post(form["url"], data=form["fields"], files={"file": b"sent"}, timeout=30)
+    sent = HTTP.post(form["url"], data=form["fields"], files={"file": b"sent"}, timeout=30)
     assert sent.status_code == 204, sent.text
     # The key, secret and token are valid only together.
-    assert code_of(world.client("s3", access_key, secret).list_buckets) == (
+    assert error_of(world.client("s3", access_key, secret).list_buckets) == (
         "InvalidAccessKeyId",
         403,
     )
@@ -90,16 +89,16 @@ def test_session_has_user_permissions_until_key_is_deleted(world: S3TestServer, 
             pass  # the client refused to send it
         else:
             raise AssertionError(other)
-    assert code_of(world.client("s3", key["AccessKeyId"], secret, token).list_buckets) == (
+    assert error_of(world.client("s3", key["AccessKeyId"], secret, token).list_buckets) == (
         "InvalidToken",
         400,
     )
-    assert code_of(world.client("s3", access_key, "wrong-secret", token).list_buckets) == (
+    assert error_of(world.client("s3", access_key, "wrong-secret", token).list_buckets) == (
         "SignatureDoesNotMatch",
         403,
     )
     iam.delete_access_key(UserName="ann", AccessKeyId=key["AccessKeyId"])
-    assert code_of(s3.list_buckets) == ("InvalidToken", 400), "it ends with the key behind it"
+    assert error_of(s3.list_buckets) == ("InvalidToken", 400), "it ends with the key behind it"
 
 
 def test_session_expires(ahead: S3TestServer) -> None:
@@ -132,7 +131,7 @@ def test_mfa_device_and_conditions(ahead: S3TestServer, iam: Any) -> None:
     keys = key["AccessKeyId"], key["SecretAccessKey"]
     own, sts = ahead.client("iam", *keys), ahead.client("sts", *keys)
     refused = ("AccessDenied", 403)
-    assert code_of(ahead.client("s3", *keys).list_buckets) == refused
+    assert error_of(ahead.client("s3", *keys).list_buckets) == refused
 
     device = own.create_virtual_mfa_device(VirtualMFADeviceName="mia")["VirtualMFADevice"]
     serial = {"SerialNumber": device["SerialNumber"]}
@@ -145,24 +144,28 @@ def test_mfa_device_and_conditions(ahead: S3TestServer, iam: Any) -> None:
     def codes(first: int) -> dict[str, str]:
         return {"AuthenticationCode1": code(first), "AuthenticationCode2": code(first + 1)}
 
-    assert code_of(sts.get_session_token, **serial, TokenCode=code()) == refused, "nobody's yet"
+    assert error_of(sts.get_session_token, **serial, TokenCode=code()) == refused, (
+        "the device is not enabled yet"
+    )
     twice = {"AuthenticationCode1": code(), "AuthenticationCode2": code()}
-    found = code_of(own.enable_mfa_device, **name, **serial, **twice)
+    found = error_of(own.enable_mfa_device, **name, **serial, **twice)
     assert found == ("InvalidAuthenticationCode", 403)
     own.enable_mfa_device(**name, **serial, **codes(-1))
     (listed,) = own.list_mfa_devices()["MFADevices"]
     assert (listed["UserName"], listed["SerialNumber"]) == ("mia", device["SerialNumber"])
     assert own.list_virtual_mfa_devices(AssignmentStatus="Unassigned")["VirtualMFADevices"] == []
-    assert code_of(iam.delete_virtual_mfa_device, **serial) == ("DeleteConflict", 409)
+    assert error_of(iam.delete_virtual_mfa_device, **serial) == ("DeleteConflict", 409)
 
     ahead.iam_clock.ahead_s += 90.0
     given = {**serial, "TokenCode": code()}
     session = session_of(sts.get_session_token(**given))
     s3 = ahead.client("s3", *session)
     s3.list_buckets()
-    assert code_of(sts.get_session_token, **given) == refused, "a code is taken once"
-    assert code_of(sts.get_session_token, **serial) == ("ValidationError", 400)
-    assert code_of(ahead.client("s3", *session_of(sts.get_session_token())).list_buckets) == refused
+    assert error_of(sts.get_session_token, **given) == refused, "a code is taken once"
+    assert error_of(sts.get_session_token, **serial) == ("ValidationError", 400)
+    assert (
+        error_of(ahead.client("s3", *session_of(sts.get_session_token())).list_buckets) == refused
+    )
 
     # A role that requires recent MFA.
     young = {
@@ -173,11 +176,11 @@ def test_mfa_device_and_conditions(ahead: S3TestServer, iam: Any) -> None:
         RoleName="careful", AssumeRolePolicyDocument=trust({"AWS": ACCOUNT}, Condition=young)
     )["Role"]
     asked = {"RoleArn": role["Arn"], "RoleSessionName": "job"}
-    assert code_of(sts.assume_role, **asked) == refused
+    assert error_of(sts.assume_role, **asked) == refused
     ahead.client("sts", *session).assume_role(**asked)
     ahead.iam_clock.ahead_s += 301.0
     s3.list_buckets()
-    assert code_of(ahead.client("sts", *session).assume_role, **asked) == refused
+    assert error_of(ahead.client("sts", *session).assume_role, **asked) == refused
     sts.assume_role(**asked, **serial, TokenCode=code())
 
     # After several wrong codes, even the correct one is rejected for a while.
@@ -187,13 +190,13 @@ def test_mfa_device_and_conditions(ahead: S3TestServer, iam: Any) -> None:
     right = code(6)
     other = f"{(int(right) + 500_000) % 1_000_000:06}"
     for _ in range(limits.MAX_MFA_FAILURES):
-        assert code_of(sts.get_session_token, **serial, TokenCode=other) == refused
-    assert code_of(sts.get_session_token, **serial, TokenCode=right) == refused
+        assert error_of(sts.get_session_token, **serial, TokenCode=other) == refused
+    assert error_of(sts.get_session_token, **serial, TokenCode=right) == refused
 
     iam.delete_access_key(**name, AccessKeyId=keys[0])
     for policy in ("all", "mfa"):
         iam.delete_user_policy(**name, PolicyName=policy)
-    assert code_of(iam.delete_user, **name) == ("DeleteConflict", 409)
+    assert error_of(iam.delete_user, **name) == ("DeleteConflict", 409)
     iam.deactivate_mfa_device(**name, **serial)
     iam.delete_virtual_mfa_device(**serial)
     iam.delete_user(**name)
@@ -202,14 +205,7 @@ def test_mfa_device_and_conditions(ahead: S3TestServer, iam: Any) -> None:
 
 # ---- accounts ---------------------------------------------------------------------------------------
 def test_accounts_are_isolated_unless_both_allow_access(world: S3TestServer, iam: Any) -> None:
-    def account(name: str) -> tuple[str, str, str]:
-        created = world.in_loop(
-            world.identity.changes.create_account(name, deadline=world.clock.monotonic() + 10)
-        )
-        key = created.access_keys[0]
-        return created.id, key.id, key.secret
-
-    (red, *red_key), (blue, *blue_key) = account("red"), account("blue")
+    (red, red_key), (blue, blue_key) = map(world.create_account, ("red", "blue"))
     assert red != blue != ACCOUNT and len(red) == 12
     red_s3, blue_s3 = world.client("s3", *red_key), world.client("s3", *blue_key)
     red_s3.create_bucket(Bucket="reds")
@@ -217,22 +213,22 @@ def test_accounts_are_isolated_unless_both_allow_access(world: S3TestServer, iam
     blue_s3.create_bucket(Bucket="blues")
     assert [b["Name"] for b in red_s3.list_buckets()["Buckets"]] == ["reds"]
     assert red_s3.list_buckets()["Owner"]["DisplayName"] == "red"
-    assert code_of(blue_s3.get_object, Bucket="reds", Key="k") == ("AccessDenied", 403)
-    assert code_of(blue_s3.create_bucket, Bucket="reds") == ("BucketAlreadyExists", 409)
+    assert error_of(blue_s3.get_object, Bucket="reds", Key="k") == ("AccessDenied", 403)
+    assert error_of(blue_s3.create_bucket, Bucket="reds") == ("BucketAlreadyExists", 409)
     red_s3.head_bucket(Bucket="reds", ExpectedBucketOwner=red)
-    assert code_of(red_s3.head_bucket, Bucket="reds", ExpectedBucketOwner=blue)[1] == 403
+    assert error_of(red_s3.head_bucket, Bucket="reds", ExpectedBucketOwner=blue)[1] == 403
 
     # An account owner can rotate keys but cannot delete the last one.
     red_iam = world.client("iam", *red_key)
-    assert code_of(red_iam.delete_access_key, AccessKeyId=red_key[0]) == ("DeleteConflict", 409)
+    assert error_of(red_iam.delete_access_key, AccessKeyId=red_key[0]) == ("DeleteConflict", 409)
     new = red_iam.create_access_key()["AccessKey"]
     assert len(red_iam.list_access_keys()["AccessKeyMetadata"]) == 2
-    old, red_key = red_key[0], [new["AccessKeyId"], new["SecretAccessKey"]]
+    old, red_key = red_key[0], (new["AccessKeyId"], new["SecretAccessKey"])
     red_iam = world.client("iam", *red_key)
     red_iam.update_access_key(AccessKeyId=old, Status="Inactive")
-    assert code_of(red_s3.list_buckets) == ("InvalidAccessKeyId", 403)
+    assert error_of(red_s3.list_buckets) == ("InvalidAccessKeyId", 403)
     red_iam.delete_access_key(AccessKeyId=old)
-    assert code_of(red_iam.delete_access_key, AccessKeyId=old) == ("NoSuchEntity", 404)
+    assert error_of(red_iam.delete_access_key, AccessKeyId=old) == ("NoSuchEntity", 404)
     red_s3 = world.client("s3", *red_key)
 
     # User names are separate in each account.
@@ -245,7 +241,7 @@ def test_accounts_are_isolated_unless_both_allow_access(world: S3TestServer, iam
     sam_s3 = world.client("s3", sam["AccessKeyId"], sam["SecretAccessKey"])
     other_s3 = world.client("s3", other["AccessKeyId"], other["SecretAccessKey"])
     assert sam_s3.get_object(Bucket="reds", Key="k")["Body"].read() == b"red"
-    assert code_of(other_s3.get_object, Bucket="reds", Key="k") == ("AccessDenied", 403)
+    assert error_of(other_s3.get_object, Bucket="reds", Key="k") == ("AccessDenied", 403)
 
     # Cross-account access needs both the bucket policy and the user's policy.
     statement = {
@@ -259,24 +255,22 @@ def test_accounts_are_isolated_unless_both_allow_access(world: S3TestServer, iam
     )
     assert blue_s3.get_object(Bucket="reds", Key="k")["Body"].read() == b"red"
     assert other_s3.get_object(Bucket="reds", Key="k")["Body"].read() == b"red"
-    assert code_of(other_s3.put_object, Bucket="reds", Key="k") == ("AccessDenied", 403)
+    assert error_of(other_s3.put_object, Bucket="reds", Key="k") == ("AccessDenied", 403)
     public = {**statement, "Principal": "*"}
     red_s3.put_bucket_policy(Bucket="reds", Policy=json.dumps({"Statement": [public]}))
     assert blue_s3.get_object(Bucket="reds", Key="k")["Body"].read() == b"red"
     red_s3.put_public_access_block(
         Bucket="reds", PublicAccessBlockConfiguration={"RestrictPublicBuckets": True}
     )
-    assert code_of(blue_s3.get_object, Bucket="reds", Key="k") == ("AccessDenied", 403)
+    assert error_of(blue_s3.get_object, Bucket="reds", Key="k") == ("AccessDenied", 403)
     assert sam_s3.get_object(Bucket="reds", Key="k")["Body"].read() == b"red"
     red_s3.delete_public_access_block(Bucket="reds")
     blue_iam.delete_user_policy(UserName="sam", PolicyName="all")
-    assert code_of(other_s3.get_object, Bucket="reds", Key="k") == ("AccessDenied", 403)
+    assert error_of(other_s3.get_object, Bucket="reds", Key="k") == ("AccessDenied", 403)
 
     # An account has no access to other accounts' identities or to cluster administration.
-    assert code_of(red_iam.get_user, UserName="ann") == ("NoSuchEntity", 404)
-    caller = world.in_loop(
-        world.identity.credential(red_key[0], deadline=world.clock.monotonic() + 10)
-    ).caller
+    assert error_of(red_iam.get_user, UserName="ann") == ("NoSuchEntity", 404)
+    caller = world.in_loop(world.identity.credential(red_key[0], deadline=world.deadline())).caller
     assert world.identity.allows(caller, "iam:GetUser", "*", {})
     assert not world.identity.allows(caller, "admin:GetCluster", "*", {})
 
@@ -289,7 +283,7 @@ def test_accounts_are_isolated_unless_both_allow_access(world: S3TestServer, iam
     world.client("s3", *session).put_object(Bucket="reds", Key="visited", Body=b"")
     third = world.client("sts", sam["AccessKeyId"], sam["SecretAccessKey"])
     asked = {"RoleArn": role["Role"]["Arn"], "RoleSessionName": "visit"}
-    assert code_of(third.assume_role, **asked) == ("AccessDenied", 403)
+    assert error_of(third.assume_role, **asked) == ("AccessDenied", 403)
 
 
 # ---- web identities ----------------------------------------------------------------------------------
@@ -351,7 +345,7 @@ def test_web_identity_assumes_role(world: S3TestServer, issuer: Issuer, web_role
         ("no token", invalid),
         (issuer.token()[:-20], invalid),
     ):
-        found = code_of(sts.assume_role_with_web_identity, **asked, WebIdentityToken=token)
+        found = error_of(sts.assume_role_with_web_identity, **asked, WebIdentityToken=token)
         assert found == expected, (token, found)
 
 
@@ -413,7 +407,7 @@ def test_session_tags(world: S3TestServer, iam: Any, issuer: Issuer, web_role: s
         if allowed:
             world.client("s3", *session_of(sts.assume_role(**asked, **tags))).list_buckets()
         else:
-            assert code_of(sts.assume_role, **asked, **tags) == ("AccessDenied", 403)
+            assert error_of(sts.assume_role, **asked, **tags) == ("AccessDenied", 403)
         may.append("sts:TagSession")
 
 
@@ -435,15 +429,15 @@ def test_transitive_tags_pass_to_chained_role(world: S3TestServer, iam: Any) -> 
         return world.client("sts", *session_of(given))
 
     alone = world.client("s3", *session_of(then().assume_role(**second)))
-    assert code_of(alone.list_buckets) == ("AccessDenied", 403)
+    assert error_of(alone.list_buckets) == ("AccessDenied", 403)
     handing_on = then(TransitiveTagKeys=["Team"])
     third = world.client("sts", *session_of(handing_on.assume_role(**second)))
     again = third.assume_role(**second)
     world.client("s3", *session_of(again)).list_buckets()
     other = [{"Key": "team", "Value": "blue"}]
-    assert code_of(handing_on.assume_role, **second, Tags=other)[0] == "InvalidParameterValue"
+    assert error_of(handing_on.assume_role, **second, Tags=other)[0] == "InvalidParameterValue"
     missing = {**first, "TransitiveTagKeys": ["Team"]}
-    assert code_of(world.client("sts").assume_role, **missing)[0] == "ValidationError"
+    assert error_of(world.client("sts").assume_role, **missing)[0] == "ValidationError"
 
 
 def test_issuer_key_rotation_and_outage(

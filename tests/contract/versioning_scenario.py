@@ -12,9 +12,9 @@ def refused(call: Any, **arguments: Any) -> tuple[str, int, dict[str, str]]:
     """Returns the error code, status and headers of a call that must fail."""
     with pytest.raises(ClientError) as error:
         call(**arguments)
-    answer: Any = error.value.response
-    told = answer["ResponseMetadata"]
-    return answer["Error"]["Code"], told["HTTPStatusCode"], told["HTTPHeaders"]
+    response: Any = error.value.response
+    reported = response["ResponseMetadata"]
+    return response["Error"]["Code"], reported["HTTPStatusCode"], reported["HTTPHeaders"]
 
 
 def run(s3: Any, other: Any, bucket: str) -> None:
@@ -64,7 +64,7 @@ def run(s3: Any, other: Any, bucket: str) -> None:
     assert gone["DeleteMarker"]
     assert other.get_object(**at)["VersionId"] == two
     listed = s3.list_object_versions(Bucket=bucket)
-    answer = s3.delete_objects(
+    response = s3.delete_objects(
         Bucket=bucket,
         Delete={
             "Objects": [
@@ -73,6 +73,6 @@ def run(s3: Any, other: Any, bucket: str) -> None:
             ]
         },
     )
-    assert len(answer["Deleted"]) == 4 and "Errors" not in answer
+    assert len(response["Deleted"]) == 4 and "Errors" not in response
     assert "Versions" not in other.list_object_versions(Bucket=bucket)
     s3.delete_bucket(Bucket=bucket)

@@ -1,4 +1,4 @@
-"""The console of a node over a store in memory, real identities, and a cluster that can be made to ail."""
+"""The console of one node, with the real IAM service and object store and a scripted cluster status."""
 
 from __future__ import annotations
 
@@ -86,8 +86,8 @@ def healthy() -> models.Cluster:
 
 
 def one_node_offline() -> models.Cluster:
-    """Node 4 lost power; a drive of node 2 hangs; repair waits for what node 4 missed."""
-    dark = node(
+    """Returns a status with node 4 offline, a hung drive on node 2 and a repair backlog."""
+    offline = node(
         4,
         state="dead",
         since_s=201.0,
@@ -96,12 +96,12 @@ def one_node_offline() -> models.Cluster:
         breakers=dict.fromkeys(("bulk", "control", "fast", "heartbeat", "lock"), "open"),
     )
     hung = node(2, drives=(drive(0), drive(1, state="hung"), drive(2), drive(3)))
-    whole = healthy()
-    return whole.model_copy(
+    cluster = healthy()
+    return cluster.model_copy(
         update={
-            "nodes": (whole.nodes[0], hung, whole.nodes[2], dark),
+            "nodes": (cluster.nodes[0], hung, cluster.nodes[2], offline),
             "sets": (
-                whole.sets[0].model_copy(
+                cluster.sets[0].model_copy(
                     update={"online": 11, "read_tolerance": 3, "write_tolerance": 2, "margin": 3}
                 ),
             ),
@@ -112,7 +112,7 @@ def one_node_offline() -> models.Cluster:
 
 @dataclass
 class FakeView:
-    """node.admin_api.ports.ClusterView."""
+    """Implements `ClusterView` with scripted results."""
 
     facts: models.Cluster = field(default_factory=healthy)
     held: dict[str, models.Lock] = field(default_factory=dict)
@@ -255,7 +255,7 @@ class FakeView:
 
 @dataclass
 class FakeMigrations:
-    """node.admin_api.ports.Migrations. `asked`: what, of which bucket."""
+    """Implements `Migrations` and records each call with its bucket."""
 
     asked: list[tuple[str, str]] = field(default_factory=list)
 
@@ -324,7 +324,7 @@ class ShiftedClock(LoopClock):
 
 
 class Console:
-    """One node's console; `nodes` share identities, as a cluster does."""
+    """One node's console. Consoles that share `identities` act as nodes of one cluster."""
 
     def __init__(self, identities: Identities | None = None, number: int = 1) -> None:
         self.identities = identities or Identities()
@@ -372,7 +372,7 @@ class Console:
     async def logged_in(
         self, access_key: str = ROOT_USER, secret: str = ROOT_PASSWORD
     ) -> httpx.AsyncClient:
-        """A client with a session and its CSRF token."""
+        """Returns a client with a session and its CSRF token."""
         client = self.client()
         answer = await client.post(
             "/api/login", json={"access_key": access_key, "secret_key": secret}
@@ -393,7 +393,7 @@ class Console:
         sends: bytes | None = None,
         **change: str,
     ) -> httpx.Response:
-        """A request as the command line signs it; `sends`: another body than the signed one."""
+        """Sends a request signed as the CLI does. `sends` replaces the body after signing."""
         data = b"" if body is None else json.dumps(body).encode()
         digest = change.get("payload") or hashlib.sha256(data).hexdigest()
         headers = {"host": HOST} | ({"content-type": "application/json"} if data else {})

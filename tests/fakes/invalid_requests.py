@@ -16,7 +16,6 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import quote
 
-import botocore.session
 from botocore.serialize import create_serializer
 
 from iam.model import canonical_id
@@ -24,6 +23,7 @@ from iam.signer import encode_pairs, sign_headers
 from node.s3.errors import known_codes, status_of
 from node.s3.operations.table import OPERATIONS
 from node.s3.types import BodyKind, Level, Operation
+from tests.fakes.response_schema import service_model
 
 BUCKET, EMPTY_BUCKET, KEY = "abused-bucket", "empty-bucket", "abused-key"
 RESPONSE_TIMEOUT_S = 60.0
@@ -214,7 +214,7 @@ def good(row: Operation, upload: str) -> Case:
 
 def _document_of(name: str) -> bytes:
     """Returns a request body with every element in botocore's model of the operation."""
-    model = botocore.session.get_session().get_service_model("s3")
+    model = service_model()
     operation = model.operation_model(name)
     shape = operation.input_shape
     payload = shape.serialization.get("payload", "")
@@ -299,7 +299,7 @@ def _few_parameters(row: Operation, base: Case) -> Iterator[Case]:
 
 def _known_parameters(row: Operation) -> tuple[set[str], set[str]]:
     """Returns the operation's query and header names in botocore's model."""
-    model = botocore.session.get_session().get_service_model("s3")
+    model = service_model()
     query: set[str] = set()
     headers: set[str] = set()
     if row.name in model.operation_names:
@@ -484,7 +484,7 @@ def checksum_cases(algorithm: str, right: str, path: str) -> Iterator[tuple[Case
 
 
 @dataclass(slots=True)
-class Answer:
+class Response:
     status: int
     headers: dict[str, str]
     body: bytes
@@ -502,12 +502,12 @@ class RawClient:
     port: int
     access_key: str
     secret: str
-    wrong: list[str] = field(default_factory=list)
-    asked: int = 0
+    problems: list[str] = field(default_factory=list)
+    sent: int = 0
 
-    def ask(self, case: Case) -> Answer | None:
+    def ask(self, case: Case) -> Response | None:
         """Returns the response, or None if the server closed the connection without one."""
-        self.asked += 1
+        self.sent += 1
         with socket.create_connection(
             (self.host, self.port), timeout=RESPONSE_TIMEOUT_S
         ) as connection:
@@ -517,25 +517,25 @@ class RawClient:
             except OSError:
                 pass  # the server may reject a request before reading all of it
             try:
-                return _answer(connection, case.method)
+                return _read_response(connection, case.method)
             except (ConnectionError, ValueError):
                 return None
 
-    def judge(self, case: Case) -> Answer | None:
+    def check(self, case: Case) -> Response | None:
         """Sends the case and records any unacceptable response in `problems`."""
         try:
-            answer = self.ask(case)
+            response = self.ask(case)
         except TimeoutError:
-            self.wrong.append(f"{case.label}: no answer within {RESPONSE_TIMEOUT_S} s")
+            self.problems.append(f"{case.label}: no response within {RESPONSE_TIMEOUT_S} s")
             return None
-        if answer is None:
+        if response is None:
             if case.method and not case.raw:
-                self.wrong.append(f"{case.label}: the connection was closed without an answer")
+                self.problems.append(f"{case.label}: the connection was closed without a response")
             return None
-        problem = _problem(case, answer)
+        problem = _problem(case, response)
         if problem:
-            self.wrong.append(f"{case.label}: {answer.status} {answer.code} {problem}")
-        return answer
+            self.problems.append(f"{case.label}: {response.status} {response.code} {problem}")
+        return response
 
     def prepare(self) -> str:
         """Creates the buckets, objects and a multipart upload. Returns the upload ID."""
@@ -580,14 +580,14 @@ class RawClient:
     def abuse(self, row: Operation) -> None:
         upload = self.prepare()
         for number, case in enumerate(list(cases(row, upload))):
-            answer = self.judge(_with_upload(case, upload))
+            response = self.check(_with_upload(case, upload))
             if number == 0:
-                self._judge_good(row, answer)
-            if destroys(row) and answer is not None and answer.status < 300:
+                self._check_valid(row, response)
+            if destroys(row) and response is not None and response.status < 300:
                 upload = self.prepare()
 
-    def _judge_good(self, row: Operation, answer: Answer | None) -> None:
-        status = answer.status if answer is not None else 0
+    def _check_valid(self, row: Operation, response: Response | None) -> None:
+        status = response.status if response is not None else 0
         # A 404 is correct for a configuration, retention or legal hold that was never set.
         absent = (
             status == 404
@@ -595,7 +595,7 @@ class RawClient:
             and (row.level is Level.BUCKET or {"retention", "legal-hold"} & row.required_keys)
         )
         if (status < 300 or bool(absent)) is not row.implemented:
-            self.wrong.append(f"{row.name}: {status} for a good request")
+            self.problems.append(f"{row.name}: {status} for a good request")
 
     def _wire(self, case: Case) -> bytes:
         query = encode_pairs(case.query)
@@ -628,7 +628,7 @@ class RawClient:
 
 def _folded(value: str) -> str:
     """Normalizes spaces in a header value as SigV4 does."""
-    return " ".join(value.split(" ")) if "  " not in value else " ".join(value.split())
+    return value if "  " not in value else " ".join(value.split())
 
 
 def _with_upload(case: Case, upload: str) -> Case:
@@ -641,36 +641,36 @@ def _with_upload(case: Case, upload: str) -> Case:
     return replace(case, query=query)
 
 
-def _problem(case: Case, answer: Answer) -> str:
-    text = answer.body.decode("utf-8", "replace")
+def _problem(case: Case, response: Response) -> str:
+    text = response.body.decode("utf-8", "replace")
     if "Traceback" in text or ".py" in text:
-        return "tells of the server's inside"
-    if answer.status < 400:
-        return "" if answer.status in (200, 204, 206, 304) else "is no answer of S3"
-    if answer.status in (500, 502, 503, 504):
-        return f"is no fault of the server: {text[:300]}"
+        return "reveals server internals"
+    if response.status < 400:
+        return "" if response.status in (200, 204, 206, 304) else "is not an S3 status"
+    if response.status in (500, 502, 503, 504):
+        return f"is a server error: {text[:300]}"
     if case.method == "HEAD":
-        return "has a body" if answer.body else ""
+        return "has a body" if response.body else ""
     try:
         root = ET.fromstring(text)
     except ET.ParseError as error:
-        return f"is no XML ({error}): {text[:200]}"
-    if root.tag != "Error" or answer.code not in known_codes():
-        return f"is no error of S3: {text[:200]}"
-    if status_of(answer.code) != answer.status:
-        return "has a status that is not the code's"
-    ids = answer.headers.get("x-amz-request-id", ""), answer.headers.get("x-amz-id-2", "")
+        return f"is not XML ({error}): {text[:200]}"
+    if root.tag != "Error" or response.code not in known_codes():
+        return f"is not an S3 error: {text[:200]}"
+    if status_of(response.code) != response.status:
+        return "has the wrong status for its code"
+    ids = response.headers.get("x-amz-request-id", ""), response.headers.get("x-amz-id-2", "")
     if (root.findtext("RequestId"), root.findtext("HostId")) != ids:
-        return "does not say which request it is of"
+        return "lacks the request IDs"
     return ""
 
 
-def _answer(connection: socket.socket, method: str) -> Answer:
+def _read_response(connection: socket.socket, method: str) -> Response:
     data = b""
     while b"\r\n\r\n" not in data:
         more = connection.recv(65536)
         if not more:
-            raise ConnectionError(f"no answer, only {data[:100]!r}")
+            raise ConnectionError(f"no response, only {data[:100]!r}")
         data += more
     head, _, body = data.partition(b"\r\n\r\n")
     first, *lines = head.decode("latin-1").split("\r\n")
@@ -678,7 +678,7 @@ def _answer(connection: socket.socket, method: str) -> Answer:
     want = 0 if method == "HEAD" else int(headers.get("content-length", 0))
     while len(body) < want and (more := connection.recv(65536)):
         body += more
-    return Answer(int(first.split()[1]), headers, body[:want] if method != "HEAD" else body)
+    return Response(int(first.split()[1]), headers, body[:want] if method != "HEAD" else body)
 
 
 def rows() -> tuple[Operation, ...]:

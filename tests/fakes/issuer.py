@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 
 class Issuer:
-    """The token endpoint answers every code with `id_token`. While `broken`, every response is a 500."""
+    """The token endpoint responds to every code with `id_token`. While `broken`, every response is a 500."""
 
     def __init__(self) -> None:
         self.keys = {"one": rsa.generate_private_key(public_exponent=65537, key_size=2048)}
@@ -67,7 +67,12 @@ class Issuer:
         }
 
     def token(self, key: Any = None, kid: str = "one", alg: str = "RS256", **claims: Any) -> str:
-        """A claim that is None is left out."""
-        said = {"iss": self.url, "sub": "repo:main", "aud": "ci", "exp": time.time() + 300} | claims
-        said = {name: value for name, value in said.items() if value is not None}
-        return jwt.encode(said, key or self.keys[kid], algorithm=alg, headers={"kid": kid})
+        """Returns a signed token, omitting claims that are None."""
+        payload = {
+            "iss": self.url,
+            "sub": "repo:main",
+            "aud": "ci",
+            "exp": time.time() + 300,
+        } | claims
+        payload = {name: value for name, value in payload.items() if value is not None}
+        return jwt.encode(payload, key or self.keys[kid], algorithm=alg, headers={"kid": kid})

@@ -1,4 +1,4 @@
-"""A node's port with MinIO's administration protocol, and a client of it with an encoder of its own."""
+"""The MinIO admin API of one node, and a client that signs and encrypts requests as `mc admin` does."""
 
 from __future__ import annotations
 
@@ -18,21 +18,15 @@ from node.minio_admin.dispatch import PREFIX, MinioAdminDispatcher
 from node.minio_admin.types import Services
 from node.runtime.http import fetch
 from tests.fakes.console_server import Console, FakeSettings
+from tests.fakes.in_process_cluster import InlineCpu
 from tests.fakes.s3_server import FakeMetrics
 from tests.fakes.virtual_time import SeededRng
 from tests.unit.identity_world import REGION, ROOT_PASSWORD, ROOT_USER
 
 HOST = "node1:9000"
 ROOT = (ROOT_USER, ROOT_PASSWORD)
-# PBKDF2 in the place of Argon2, which takes 64 MiB and its time.
+# Selects PBKDF2, because Argon2 is slow and needs 64 MiB.
 _HEAD = bytes(32) + b"\x02" + bytes(8)
-
-
-class AtOnce:
-    """node.runtime.ports.Cpu without threads."""
-
-    async def run(self, work: Any, *arguments: object) -> Any:
-        return work(*arguments)
 
 
 class FakeRestarts:
@@ -67,7 +61,7 @@ class MinioAdminServer(Console):
         api = MinioAdminApi(
             services,
             lambda: identity,
-            BodyCipher(AtOnce(), rng),
+            BodyCipher(InlineCpu(), rng),
             guard,
             FakeMetrics(),
             self.clock,
@@ -85,7 +79,7 @@ class MinioAdminServer(Console):
         sealed: bool = False,
         **query: str | list[str],
     ) -> httpx.Response:
-        """As `mc admin` asks: signed for no region, with an encrypted body where the path wants one."""
+        """Sends a request that is signed for an empty region. `sealed` encrypts its body."""
         data = (
             body if isinstance(body, bytes) else b"" if body is None else json.dumps(body).encode()
         )
@@ -105,8 +99,8 @@ class MinioAdminServer(Console):
             url = f"{target}?{encode_pairs(pairs)}" if pairs else target
             return await client.request(method, url, headers=headers, content=data)
 
-    async def told(self, *arguments: Any, who: tuple[str, str] = ROOT, **named: Any) -> Any:
-        """The JSON of an encrypted answer."""
+    async def request_json(self, *arguments: Any, who: tuple[str, str] = ROOT, **named: Any) -> Any:
+        """Sends a request and returns its decrypted JSON response."""
         answer = await self.ask(*arguments, who=who, **named)
         assert answer.status_code == 200, answer.text
         return json.loads(unseal(who[1], answer.content))

@@ -34,7 +34,7 @@ def key(parent: str, identifier: str, **change: Any) -> dict[str, Any]:
 
 
 def identities() -> dict[str, Any]:
-    """By the names of the files: two users, a group, a service account."""
+    """Returns an IAM export by file name, with two users, a group and a service account."""
     return {
         "policies": {
             "consoleAdmin": {
@@ -84,7 +84,7 @@ def iam_archive(found: dict[str, Any] | None = None) -> bytes:
 
 
 def of_rustfs(found: dict[str, Any]) -> dict[str, Any]:
-    """The same as early versions of RustFS write it: members that say nothing, and dates as lists of numbers."""
+    """Converts an export to the format of early RustFS versions: empty members, and dates as lists of numbers."""
     day = [2026, 124, 10, 43, 58, 222250590, 0, 0, 0]
 
     def policy(document: dict[str, Any]) -> dict[str, Any]:
@@ -115,7 +115,7 @@ _XMLNS = 'xmlns="http://s3.amazonaws.com/doc/2006-03-01/"'
 
 
 def bucket(**files: str) -> dict[str, str]:
-    """The files of one bucket: what MinIO writes for each, also where nothing is set, and `files`."""
+    """Returns a bucket's export: the files that MinIO always writes, plus `files`."""
     return {
         "notification.xml": f"<NotificationConfiguration {_XMLNS}></NotificationConfiguration>",
         "quota.json": '{"quota":0,"size":0,"rate":0,"requests":0}',

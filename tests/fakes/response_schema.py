@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Any
 from xml.etree import ElementTree as ET
+
+import botocore.session
 
 from node.s3.messages.documents import local
 
@@ -15,6 +18,11 @@ _MORE_HEADERS = {
         "x-amz-server-side-encryption-customer-key-md5",
     }
 }
+
+
+@cache
+def service_model(name: str = "s3") -> Any:
+    return botocore.session.get_session().get_service_model(name)
 
 
 def check_response(operation_model: Any, response_dict: dict[str, Any], **_: object) -> None:

@@ -7,16 +7,19 @@ import json
 import ssl
 import threading
 from collections import Counter
-from collections.abc import Coroutine, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, TypeVar
 
 import boto3
+import httpx
+import pytest
 import structlog
 import uvloop
 from botocore.config import Config
+from botocore.exceptions import ClientError
 
 from node.guard.guard import Guard
 from node.http.server import HttpServer
@@ -38,6 +41,8 @@ T = TypeVar("T")
 
 ROOT, ROOT_SECRET = "rootkey", "root-secret-key"
 GUEST_ARN = "arn:aws:iam::000000000000:user/guest"
+# Shared because `httpx.get` loads the CA certificates on every call. Connections are not reused.
+HTTP = httpx.Client(timeout=30, limits=httpx.Limits(max_keepalive_connections=0))
 _CONFIG = Config(retries={"max_attempts": 0}, connect_timeout=10, read_timeout=30)
 
 
@@ -197,6 +202,12 @@ class S3TestServer:
         client.meta.events.register("before-parse.s3", check_response)
         return client
 
+    def create_account(self, name: str) -> tuple[str, tuple[str, str]]:
+        """Returns the ID of a new account, and its owner's access key and secret."""
+        account = self.in_loop(self.identity.changes.create_account(name, deadline=self.deadline()))
+        (key,) = account.access_keys
+        return account.id, (key.id, key.secret)
+
     @cached_property
     def guest_key(self) -> tuple[str, str]:
         """The access key and secret of the user `guest`, who is created on first use and has no permissions."""
@@ -259,6 +270,14 @@ def listening(world: S3TestServer, tls: ssl.SSLContext | None = None) -> Iterato
             world.in_loop(server.stop(2.0))
             loop.call_soon_threadsafe(loop.stop)
             thread.join(10)
+
+
+def error_of(call: Callable[..., object], *arguments: Any, **options: Any) -> tuple[str, int]:
+    """Returns the error code and status of a boto3 call that must fail."""
+    with pytest.raises(ClientError) as caught:
+        call(*arguments, **options)
+    response = caught.value.response
+    return response["Error"]["Code"], response["ResponseMetadata"]["HTTPStatusCode"]
 
 
 def client_of(
