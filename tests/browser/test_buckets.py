@@ -78,7 +78,7 @@ def test_settings_are_forms_and_documents(console: Page, bucket: str, s3: Any) -
     assert "<Days>30</Days>" in text
     document.fill(text.replace("Expiration>", "Expired>"))
     console.get_by_role("button", name="Save").click()
-    expect(console.get_by_role("alert")).to_contain_text("Expired is not known in Rule")
+    expect(console.get_by_role("alert")).to_contain_text("Expired is not allowed in Rule")
     tag = "<Tag><Key>kind</Key><Value>raw</Value></Tag>"
     document.fill(text.replace("<Prefix>logs/</Prefix>", tag))
     console.get_by_role("button", name="Save").click()
