@@ -11,7 +11,7 @@ import hmac
 import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any
 
 from iam.errors import AuthError
 from iam.model import Directory
@@ -34,6 +34,7 @@ from node.observe.log import get_logger
 from node.observe.log import request_id as request_ids
 from node.runtime.ports import Clock, Rng
 from node.s3.errors import retry_headers
+from node.s3.ports import Metrics
 
 # IAM is a global service: clients always sign for this region.
 _REGIONS = frozenset({"us-east-1"})
@@ -53,13 +54,6 @@ class _ActionName:
 
     name: str = "Unknown"
     service: str = "iam"
-
-
-class Metrics(Protocol):
-    def request(
-        self, operation: str, status: int, seconds: float, first_byte_s: float | None = None
-    ) -> None: ...
-    def shed(self, what: str) -> None: ...
 
 
 class QueryApi:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 from iam import ids
@@ -21,7 +21,6 @@ from iam.model import (
     principal_id,
     unique_id,
 )
-from node.s3.messages import codec
 from node.xml_writer import Content, element, fields, legal
 
 NAMESPACES = {
@@ -29,8 +28,6 @@ NAMESPACES = {
     "sts": "https://sts.amazonaws.com/doc/2011-06-15/",
 }
 Element = Mapping[str, Any]
-
-T = TypeVar("T")
 
 
 class Entries(dict[str, int]):
@@ -148,25 +145,3 @@ def policy(directory: Directory, found: Policy) -> Element:
         "UpdateDate": time(found.changed_s or found.created_s),
         "Tags": tags(found.tags) or None,
     }
-
-
-# ---- pagination ----------------------------------------------------------------------------------
-
-
-def page(
-    items: Iterable[T], name: Callable[[T], str], marker: str, limit: int
-) -> tuple[list[T], Element]:
-    """Returns one page of items after `marker`, sorted by name ignoring case, and the pagination elements."""
-
-    def sort_key(name: str) -> tuple[str, str]:
-        return name.lower(), name
-
-    after = sort_key(codec.parse_list_token(marker) if marker else "")
-    found = sorted(
-        (item for item in items if sort_key(name(item)) > after),
-        key=lambda item: sort_key(name(item)),
-    )
-    if len(found) <= limit:
-        return found, {"IsTruncated": False}
-    marker = codec.list_token(name(found[limit - 1]))
-    return found[:limit], {"IsTruncated": True, "Marker": marker}

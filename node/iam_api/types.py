@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, TypeVar
 
 from iam.model import Directory, PrincipalKind, Tags
 from node.iam_api.errors import Refused
@@ -12,6 +12,9 @@ from node.iam_api.responses import Element
 from node.identity.callers import Caller
 from node.identity.openid import TokenVerifier
 from node.identity.service import Identity
+from node.s3.messages import codec
+
+T = TypeVar("T")
 
 
 @dataclass(slots=True, kw_only=True)
@@ -53,6 +56,17 @@ class Call:
             found[name] = tag.get("Value", "")
         return tuple(found.items())
 
+    def page(self, items: Iterable[T], name: Callable[[T], str]) -> tuple[list[T], Element]:
+        """Returns the requested page of `items`, sorted by name ignoring case, and the pagination elements."""
+        marker, limit = self.get("Marker"), self.get("MaxItems", 100)
+        after = _sort_key(codec.parse_list_token(marker) if marker else "")
+        found = [item for item in items if _sort_key(name(item)) > after]
+        found.sort(key=lambda item: _sort_key(name(item)))
+        if len(found) <= limit:
+            return found, {"IsTruncated": False}
+        marker = codec.list_token(name(found[limit - 1]))
+        return found[:limit], {"IsTruncated": True, "Marker": marker}
+
     async def change(self, modify: Callable[[Directory], Directory]) -> Directory:
         """Modifies the identities of the caller's account and returns the new state."""
         return await self.identity.changes.change_within(
@@ -70,6 +84,10 @@ class Call:
                 "ValidationError", "Must specify userName when calling with non-User credentials"
             )
         return self.caller.principal.name
+
+
+def _sort_key(name: str) -> tuple[str, str]:
+    return name.lower(), name
 
 
 def request_tags(tags: Mapping[str, str | tuple[str, ...]]) -> Mapping[str, str | tuple[str, ...]]:

@@ -10,7 +10,7 @@ import hashlib
 import hmac
 import uuid
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any
 from urllib.parse import parse_qs, unquote
 
 import msgspec
@@ -33,18 +33,12 @@ from node.observe import audit
 from node.observe.log import get_logger
 from node.observe.log import request_id as request_ids
 from node.runtime.ports import Clock, Rng
-from node.s3.errors import retry_headers
+from node.s3.errors import Fault, retry_headers
+from node.s3.ports import Metrics
 
 _POLICY = ADMIN["query"]
 _SCOPE = SigningScope(services=("s3",), regions=frozenset({""}))
 _UNKNOWN = "Unknown"
-
-
-class Metrics(Protocol):
-    def request(
-        self, operation: str, status: int, seconds: float, first_byte_s: float | None = None
-    ) -> None: ...
-    def shed(self, what: str) -> None: ...
 
 
 class MinioAdminApi:
@@ -102,7 +96,7 @@ class MinioAdminApi:
         audit.set_result(request_id, status, error=code, sent_bytes=len(body))
         self._metrics.request(name, status, self._clock.monotonic() - began)
 
-    def _note(self, name: str, error: Exception, fault: errors.Fault) -> None:
+    def _note(self, name: str, error: Exception, fault: Fault) -> None:
         if isinstance(error, Shed):
             self._metrics.shed("madmin")
         if fault.internal:

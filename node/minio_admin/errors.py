@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 import msgspec
 
 from iam import errors as iam
 from node.errors import ClientError
 from node.s3 import errors as s3
+from node.s3.errors import Fault
 
 _STATUS = {
     "ImportRefused": 409,
@@ -36,17 +35,6 @@ _MESSAGES = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Fault:
-    """An error as the client sees it. `internal` marks an unexpected exception."""
-
-    code: str
-    status: int
-    message: str
-    retry_after_s: int = 0
-    internal: bool = False
-
-
 def translate(error: BaseException) -> Fault:
     for kinds, code in _DIRECTORY:
         if isinstance(error, kinds):
@@ -56,14 +44,7 @@ def translate(error: BaseException) -> Fault:
         error.code in _STATUS or error.code not in s3.known_codes()
     ):
         return Fault(code=error.code, status=_STATUS.get(error.code, 400), message=str(error))
-    fault = s3.translate(error)
-    return Fault(
-        code=fault.code,
-        status=fault.status,
-        message=fault.message,
-        retry_after_s=fault.retry_after_s,
-        internal=fault.internal,
-    )
+    return s3.translate(error)
 
 
 def document(fault: Fault, *, resource: str, request_id: str) -> bytes:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -16,6 +16,7 @@ from node.admin_api.ports import Authorizer, BucketAdmin, ClusterView
 from node.errors import CodedError
 from node.http.asgi import Scope
 from node.identity.callers import Caller
+from node.minio_admin.rolling_restart import RollingRestart
 from node.runtime.ports import Clock
 
 T = TypeVar("T")
@@ -29,16 +30,12 @@ def invalid_argument(message: str) -> Refused:
     return Refused("XMinioAdminInvalidArgument", message)
 
 
-class Restarter(Protocol):
-    async def begin(self, names: tuple[str, ...], *, deadline: float) -> None: ...
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Services:
     get_store: Callable[[], BucketAdmin]  # raises Unavailable until the node is ready
     authorizer: Authorizer
     view: ClusterView
-    restarts: Restarter
+    restarts: RollingRestart
     clock: Clock
     region: str
 

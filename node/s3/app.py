@@ -20,6 +20,7 @@ from node.guard.guard import Guard
 from node.guard.memory import divide
 from node.guard.policy import S3_OPERATIONS
 from node.http.asgi import Receive, Scope, Send
+from node.identity.service import Identity
 from node.objects.store import ObjectStore
 from node.observe.recent import RingBuffer, TracedRequest
 from node.runtime.ports import Clock, Rng
@@ -27,7 +28,7 @@ from node.s3.authorization.access import Access
 from node.s3.local_client import LocalS3Client
 from node.s3.operations.table import CONTROL, OPERATIONS, PAGES, policy_names
 from node.s3.pipeline import S3Pipeline, host_id
-from node.s3.ports import Health, Identity, Metrics
+from node.s3.ports import Health, Metrics
 from node.s3.routing import Router, virtual_bucket
 from node.s3.types import Services
 

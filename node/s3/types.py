@@ -10,13 +10,14 @@ from typing import Any, Protocol
 
 from node.guard.bulkhead import Bulkhead
 from node.http.asgi import Receive, ReceiveInto
+from node.identity.callers import Authenticated, Caller
+from node.identity.service import Identity
 from node.model.buckets import BucketInfo
 from node.model.objects import ObjectReader
 from node.objects.store import ObjectStore
 from node.runtime.ports import Clock, Rng
 from node.s3.bucket_rules import BucketRules
 from node.s3.messages.codec import NAMESPACE
-from node.s3.ports import Authenticated, Caller, Identity
 from node.xml_writer import Content, Xml, element
 
 

@@ -24,7 +24,7 @@ async def get(call: Call) -> Element:
     directory = call.identities
     group = ops.holder_of(directory, group=call["GroupName"])
     assert isinstance(group, Group)
-    found, rest = responses.page(group.members, str, call.get("Marker"), call.get("MaxItems", 100))
+    found, rest = call.page(group.members, str)
     users = [responses.user(directory, directory.user_index[name]) for name in found]
     return {"Group": responses.group(directory, group), "Users": users, **rest}
 
@@ -42,9 +42,7 @@ async def of_user(call: Call) -> Element:
 
 
 def _listed(call: Call, groups: list[Group] | tuple[Group, ...]) -> Element:
-    found, rest = responses.page(
-        groups, lambda group: group.name, call.get("Marker"), call.get("MaxItems", 100)
-    )
+    found, rest = call.page(groups, lambda group: group.name)
     return {"Groups": [responses.group(call.identities, group) for group in found], **rest}
 
 

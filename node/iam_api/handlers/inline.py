@@ -50,10 +50,5 @@ async def delete(call: Call) -> None:
 
 
 async def names(call: Call) -> Element:
-    found, rest = responses.page(
-        (policy.name for policy in holder(call, call.identities).inline),
-        str,
-        call.get("Marker"),
-        call.get("MaxItems", 100),
-    )
+    found, rest = call.page((policy.name for policy in holder(call, call.identities).inline), str)
     return {"PolicyNames": found, **rest}

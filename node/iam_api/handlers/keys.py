@@ -41,9 +41,7 @@ async def list_keys(call: Call) -> Element:
         user = ops.holder_of(call.identities, user=name)
         assert isinstance(user, User)
         keys = user.access_keys
-    found, rest = responses.page(
-        keys, lambda key: key.id, call.get("Marker"), call.get("MaxItems", 100)
-    )
+    found, rest = call.page(keys, lambda key: key.id)
     return {"AccessKeyMetadata": [_element(name, key) for key in found], **rest}
 
 

@@ -77,11 +77,9 @@ async def of_user(call: Call) -> Element:
     """Lists the devices of a user, by default the caller. Root and account owners have none."""
     above = call.caller.principal.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER)
     name = None if above and "UserName" not in call.given else call.user_name
-    found, rest = responses.page(
+    found, rest = call.page(
         (device for device in call.identities.mfa_devices if device.user and device.user == name),
         lambda device: device.name,
-        call.get("Marker"),
-        call.get("MaxItems", 100),
     )
     return {"MFADevices": [_used(call.identities, device) for device in found], **rest}
 
@@ -96,15 +94,13 @@ def _used(directory: Directory, device: MfaDevice) -> Element:
 
 async def list_devices(call: Call) -> Element:
     status = call.get("AssignmentStatus", "Any")
-    found, rest = responses.page(
+    found, rest = call.page(
         (
             device
             for device in call.identities.mfa_devices
             if status in ("Any", "Assigned" if device.user else "Unassigned")
         ),
         lambda device: device.name,
-        call.get("Marker"),
-        call.get("MaxItems", 100),
     )
     return {"VirtualMFADevices": [_element(call.identities, device) for device in found], **rest}
 

@@ -55,9 +55,7 @@ async def list_policies(call: Call) -> Element:
     if usage or call.get("OnlyAttached", False):
         used = {name for each in directory.holders for name in _used(each, usage)}
         listed = [policy for policy in listed if policy.name in used]
-    found, rest = responses.page(
-        listed, lambda policy: policy.name, call.get("Marker"), call.get("MaxItems", 100)
-    )
+    found, rest = call.page(listed, lambda policy: policy.name)
     return {"Policies": [responses.policy(directory, policy) for policy in found], **rest}
 
 
@@ -163,12 +161,7 @@ async def get_version(call: Call) -> Element:
 
 async def versions(call: Call) -> Element:
     policy = by_arn(call.identities, call["PolicyArn"])
-    found, rest = responses.page(
-        _versions(policy).values(),
-        lambda version: f"{version.number:09}",
-        call.get("Marker"),
-        call.get("MaxItems", 100),
-    )
+    found, rest = call.page(_versions(policy).values(), lambda version: f"{version.number:09}")
     return {"Versions": [_element(policy, each, with_document=False) for each in found], **rest}
 
 
@@ -194,11 +187,8 @@ async def detach(call: Call) -> None:
 async def attached(call: Call) -> Element:
     directory, prefix = call.identities, call.get("PathPrefix")
     held = [directory.policy_index[name] for name in holder(call, directory).policies]
-    found, rest = responses.page(
-        (policy for policy in held if policy.path.startswith(prefix)),
-        lambda policy: policy.name,
-        call.get("Marker"),
-        call.get("MaxItems", 100),
+    found, rest = call.page(
+        (policy for policy in held if policy.path.startswith(prefix)), lambda policy: policy.name
     )
     listed = [
         {"PolicyName": policy.name, "PolicyArn": responses.policy_arn(directory, policy)}
@@ -233,9 +223,7 @@ async def entities(call: Call) -> Element:
         and wanted in ("", kind)
         and each.path.startswith(prefix)
     ]
-    found, rest = responses.page(
-        listed, lambda row: row[0], call.get("Marker"), call.get("MaxItems", 100)
-    )
+    found, rest = call.page(listed, lambda row: row[0])
     listed_by_kind = {
         f"Policy{kind}s": [
             {f"{kind}Name": each.name, f"{kind}Id": responses.id_of(directory, each)}

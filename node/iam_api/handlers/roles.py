@@ -47,11 +47,9 @@ async def get(call: Call) -> Element:
 
 async def list_roles(call: Call) -> Element:
     prefix = call.get("PathPrefix")
-    found, rest = responses.page(
+    found, rest = call.page(
         (role for role in call.identities.roles if role.path.startswith(prefix)),
         lambda role: role.name,
-        call.get("Marker"),
-        call.get("MaxItems", 100),
     )
     roles = [responses.role(call.identities, role, call.directory) for role in found]
     return {"Roles": roles, **rest}

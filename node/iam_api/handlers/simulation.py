@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 from iam.document import PolicyKind
 from iam.evaluate import CompiledPolicy, Decision, Request, evaluate, load
 from iam.model import Directory, Group, Holder, iam_arn, principal_id
-from node.iam_api import responses
 from node.iam_api.errors import Refused
 from node.iam_api.responses import Element
 from node.iam_api.types import Call
@@ -86,9 +85,7 @@ def _simulated(
         for resource in resources
     ]
     numbered = [(f"{number:06}", result) for number, result in enumerate(results)]
-    found, rest = responses.page(
-        numbered, lambda row: row[0], call.get("Marker"), call.get("MaxItems", 100)
-    )
+    found, rest = call.page(numbered, lambda row: row[0])
     return {"EvaluationResults": [result for _, result in found], **rest}
 
 

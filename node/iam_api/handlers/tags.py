@@ -39,10 +39,5 @@ async def untag(call: Call) -> None:
 
 
 async def list_tags(call: Call) -> Element:
-    found, rest = responses.page(
-        _tagged(call, call.identities).tags,
-        lambda pair: pair[0],
-        call.get("Marker"),
-        call.get("MaxItems", 100),
-    )
+    found, rest = call.page(_tagged(call, call.identities).tags, lambda pair: pair[0])
     return {"Tags": responses.tags(tuple(found)), **rest}

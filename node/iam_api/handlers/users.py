@@ -47,11 +47,9 @@ async def get(call: Call) -> Element:
 
 
 async def list_users(call: Call) -> Element:
-    found, rest = responses.page(
+    found, rest = call.page(
         (user for user in call.identities.users if user.path.startswith(call.get("PathPrefix"))),
         lambda user: user.name,
-        call.get("Marker"),
-        call.get("MaxItems", 100),
     )
     return {"Users": [responses.user(call.identities, user) for user in found], **rest}
 

@@ -25,6 +25,8 @@ from iam.public import is_public
 from node import limits
 from node.buckets.encryption import default_of
 from node.errors import CodedError, IsDeleteMarker, NoSuchKey, NoSuchVersion, Unavailable
+from node.identity.callers import Caller
+from node.identity.service import Identity
 from node.model.buckets import BucketInfo
 from node.model.grants import ACL
 from node.objects.store import ObjectStore
@@ -34,7 +36,6 @@ from node.s3.authorization import acl, principals, requester_pays
 from node.s3.authorization.principals import POLICY
 from node.s3.bucket_rules import NO_RULES, WRITER, BucketRules
 from node.s3.messages import documents
-from node.s3.ports import Caller, Identity
 from node.s3.replies import requested_version
 
 if TYPE_CHECKING:
@@ -279,6 +280,7 @@ class Access:
             context[DEFAULT_ENCRYPTION] = () if default is None else default.method
 
         def decide() -> Decision:
+            assert request.caller is not None
             return self._identity.decide(
                 request.caller,
                 action,

@@ -15,9 +15,9 @@ from iam.document import Document, PolicyKind, parse
 from iam.errors import MalformedPolicy
 from iam.model import Ids
 from node.errors import HoldfastError
+from node.identity.service import Identity
 from node.model.buckets import BucketInfo
 from node.objects.store import ObjectStore
-from node.s3.ports import Identity
 
 POLICY = "policy"
 PRINCIPALS = "policy-principals"

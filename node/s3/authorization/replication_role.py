@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from iam.evaluate import Decision
+from node.identity.service import Identity
 from node.model.replication import REPLICATION
 from node.objects.store import ObjectStore
 from node.protocol.record import Kind, Record
 from node.runtime.ports import Clock
 from node.s3.authorization.access import Access
 from node.s3.messages import codec
-from node.s3.ports import Identity
 
 ROLE = f"{REPLICATION}-role"  # name of the bucket setting
 _READING = ("s3:GetObjectVersionForReplication", "s3:GetObjectVersion")

@@ -61,6 +61,7 @@ async def list_buckets(request: Request) -> Reply:
 
 async def _visible_buckets(request: Request) -> list[BucketInfo]:
     """Returns the buckets of the caller's account. Raises AuthError if the caller may see none."""
+    assert request.caller is not None
     refusal = None
     try:
         await request.allow("s3:ListAllMyBuckets", "")

@@ -47,6 +47,7 @@ async def _passed(request: Request, arn: str) -> str:
     context = {**request.context, "iam:PassedToService": _S3}
 
     def may(action: str) -> bool:
+        assert request.caller is not None
         return identity.decide(request.caller, action, arn, context) is Decision.ALLOW
 
     if not may("iam:PassRole"):
