@@ -327,13 +327,14 @@ def run_group(
             )
         for case in cases:
             rounds: dict[str, list[Figures]] = {name: [] for name in (*clusters, RCLONE)}
+            names = list(rounds if case.baseline and baseline else clusters)
             for round_number in range(args.rounds):
-                for name in rounds:
+                for name in names:
                     screen.print(f"{case.name} {name} round {round_number + 1}", style="dim")
                     try:
                         if name != RCLONE:
                             rounds[name].append(measure(clusters[name], case, round_number))
-                        elif case.baseline and baseline is not None:
+                        elif baseline is not None:
                             rounds[name].append(transfer(baseline, case, round_number))
                     except (CaseFailed, subprocess.TimeoutExpired) as error:
                         screen.print(f"{case.name}: {error}", style="red")

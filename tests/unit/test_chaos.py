@@ -1,4 +1,4 @@
-"""Scenarios, their schedule and their verdict, without a cluster."""
+"""Tests scenario validation, fault scheduling, measurements and reports without a cluster."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ def problems(tmp_path: Path, text: str) -> str:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_scenarios_may_be_saved_by_any_editor(tmp_path: Path, encoding: str) -> None:
+def test_scenario_file_may_have_bom_and_crlf(tmp_path: Path, encoding: str) -> None:
     path = tmp_path / "mine.toml"
     path.write_bytes(f"{HEAD}[load]\nrate = 5\n".replace("\n", "\r\n").encode(encoding))
     done = CliRunner().invoke(app, ["chaos", "validate", str(path)])
-    assert done.exit_code == 0 and "fine: x" in done.output, done.output
+    assert done.exit_code == 0 and "valid: x" in done.output, done.output
 
 
-def test_every_shipped_scenario_is_right_and_the_laboratory_can_do_it() -> None:
+def test_built_in_scenarios_are_valid_supported_and_documented() -> None:
     names = scenario.shipped()
     assert len(names) >= 12
     for name in names:
@@ -52,43 +52,47 @@ def test_every_shipped_scenario_is_right_and_the_laboratory_can_do_it() -> None:
         >= 6
     )
     assert {fault.kind for name in names for fault in scenario.read(name).fault} == set(FAULTS)
-    figures = (scenario.SHIPPED.parents[1] / "docs/CHAOS.md").read_text()
-    assert [n for n in names if f"| {scenario.read(n).title} |" not in figures] == []
+    manual = (scenario.SHIPPED.parents[1] / "docs/CHAOS.md").read_text()
+    assert [name for name in names if f"`{name}`" not in manual] == []
+    assert f"{len(names)} scenarios" in manual
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ('title = "x"', "missing required field `seconds`"),
-        (HEAD + "speed = 3", "`speed` is unknown; there are title, seconds"),
-        (HEAD + "[load]\nspeed = 3", "load: `speed` is unknown; there are nodes"),
+        (HEAD + "speed = 3", "unknown key `speed`; valid keys: title, seconds"),
+        (HEAD + "[load]\nspeed = 3", "load: unknown key `speed`; valid keys: nodes"),
         (HEAD + '[load]\nrate = "fast"', "load.rate: expected `float`, got `str`"),
         (HEAD + '[[fault]]\nnodes = [4]\nkind = "powr-off"', "did you mean power-off?"),
-        (HEAD + '[[fault]]\nnodes = [9]\nkind = "kill"', "nodes must name some of 1 to 4"),
+        (HEAD + '[[fault]]\nnodes = [9]\nkind = "kill"', "nodes must list numbers from 1 to 4"),
         (HEAD + '[[fault]]\nnodes = [4]\nat = 7\nkind = "kill"', "not within the 5 s"),
-        (HEAD + '[[fault]]\nnodes = [4]\nkind = "drive-hang"', "drives must name some of 1 to 4"),
-        (HEAD + '[[fault]]\nnodes = [4]\ndrives = [1]\nkind = "kill"', "leave drives out"),
+        (
+            HEAD + '[[fault]]\nnodes = [4]\nkind = "drive-hang"',
+            "drives must list numbers from 1 to 4",
+        ),
+        (HEAD + '[[fault]]\nnodes = [4]\ndrives = [1]\nkind = "kill"', "remove drives"),
         (HEAD + '[[fault]]\nnodes = [4]\nkind = "kill"\n' * 2, "before kill has ended"),
-        (HEAD + "[limits]\nfaled = 0", "'faled' is no figure; there are requests"),
-        (HEAD.replace("5", "999999"), "use 1 to 3600"),
-        ("title = ", "it cannot be read"),
+        (HEAD + "[limits]\nfaled = 0", "'faled'; valid names: requests"),
+        (HEAD.replace("5", "999999"), "from 1 to 3600"),
+        ("title = ", "cannot read"),
     ],
 )
-def test_a_wrong_scenario_is_told_what_is_wrong(tmp_path: Path, text: str, said: str) -> None:
-    assert said in problems(tmp_path, text)
+def test_invalid_scenario_error_names_the_problem(tmp_path: Path, text: str, message: str) -> None:
+    assert message in problems(tmp_path, text)
 
 
-def test_the_command_names_a_near_scenario_and_starts_nothing_it_cannot_do() -> None:
+def test_command_suggests_similar_name_and_rejects_unsupported_fault() -> None:
     run = CliRunner().invoke
     assert "did you mean power-off?" in str(run(app, ["chaos", "run", "power-of"]).exception)
-    said = str(run(app, ["chaos", "run", "drive-hung", "--against", "dev"]).exception)
-    assert "dev cannot do drive-hang; use --against lab" in said
+    message = str(run(app, ["chaos", "run", "drive-hung", "--against", "dev"]).exception)
+    assert "drive-hang; use --against lab" in message
     listed = run(app, ["chaos", "list"]).output
     assert all(name in listed for name in (*scenario.shipped(), *FAULTS))
 
 
 class Recorder:
-    """A world that writes down what is done to it."""
+    """An environment that records the actions applied to it."""
 
     def __init__(self) -> None:
         self.log: list[str] = []
@@ -103,26 +107,26 @@ def act(text: str) -> Any:
     return lambda world, fault: world.note(f"{text} {fault.nodes[0]}")
 
 
-def test_every_fault_ends_also_when_another_cannot_be_done(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_faults_are_reverted_when_another_fails_to_inject(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(_world: Any, _fault: Fault) -> None:
-        raise OSError("no such wire")
+        raise OSError("no such link")
 
     acts = {Kind.KILL: (act("kill"), act("start")), Kind.MUTE: (refuse, act("heal"))}
     monkeypatch.setattr(injector, "ACTIONS", {**ACTIONS, Recorder: acts})
     world: Any = Recorder()
     faults = [Fault(kind=Kind.KILL, nodes=(2,)), Fault(kind=Kind.MUTE, nodes=(3,))]
-    evil = FaultInjector(world, faults)
-    evil.start()
+    faults_thread = FaultInjector(world, faults)
+    faults_thread.start()
     assert world.seen.wait(10)
-    with pytest.raises(LabError, match="no such wire"):
-        evil.finish()
-    assert world.log[0] == "kill 2" and "start 2" in world.log and evil.over.is_set()
+    with pytest.raises(LabError, match="no such link"):
+        faults_thread.finish()
+    assert world.log[0] == "kill 2" and "start 2" in world.log and faults_thread.over.is_set()
 
 
-def test_figures_tell_stalls_gaps_and_refusals_apart() -> None:
+def test_measurements_distinguish_stalls_gaps_and_rejections() -> None:
     operations = [
         (0.0, 0.1, "put", True),
-        (4.9, 6.9, "get", True),  # under way at the cut
+        (4.9, 6.9, "get", True),  # in progress when the fault begins
         (9.0, 9.2, "put", False),
         (9.5, 9.6, "get", True),
     ]
@@ -135,7 +139,7 @@ def test_figures_tell_stalls_gaps_and_refusals_apart() -> None:
     assert set(found) <= set(MEASUREMENTS)
 
 
-def test_a_report_needs_no_network_and_escapes_what_it_shows(tmp_path: Path) -> None:
+def test_report_is_self_contained_and_escapes_html(tmp_path: Path) -> None:
     made = Scenario(title="<b>one</b>", seconds=2, limits={"stall_s": 1}, aims={"back_s": 2})
     row = {"s": 0, "ok": 5, "failed": 1, "p99_ms": 7.0, "margin": None}
     result = Result(
