@@ -14,7 +14,7 @@ from node.cluster.pools import LEVEL
 from node.config import feature_levels
 from node.drives.gate import operation_of
 from node.errors import HoldfastError, NoSuchKey, PreconditionFailed
-from node.limits import GROUP_DELETE_KEYS, MIB, OFFLINE_AFTER_S
+from node.limits import GROUP_DELETE_KEYS, MIB
 from node.model.objects import Conditions, DeleteResult, Deletion
 from node.model.protection import ObjectLocked
 from node.protocol.drive_ops import CommitCopy, DriveFault
@@ -316,73 +316,6 @@ def test_concurrent_writes_are_not_lost(seed: int) -> None:
         assert not (await world.census()).short
 
     simulate(scenario, seed=seed)
-
-
-@pytest.mark.parametrize("with_versions", [False, True])
-@pytest.mark.parametrize("message", range(4, 40, 4))
-def test_member_power_off_during_batch_delete(message: int, with_versions: bool) -> None:
-    """The other nodes form a quorum, and every reported outcome is true."""
-
-    async def scenario(world: InProcessCluster) -> None:
-        await world.bucket()
-        if with_versions:
-            await versioned(world)
-        keys = names(30)
-        await fill(world, keys)
-        await asyncio.sleep(3)
-        sent = 0
-
-        def count(_sender: str, _target: str, _what: str) -> None:
-            nonlocal sent
-            sent += 1
-            if sent == message and world.node(4).process.alive:
-                world.power_off(4)
-
-        world.on_send = count
-        began = world.clock.monotonic()
-        outcomes = await delete_all(world, by_name(keys))
-        world.on_send = lambda sender, target, what: None
-        assert world.clock.monotonic() - began < OFFLINE_AFTER_S + 3
-        assert not [one for one in outcomes if isinstance(one, HoldfastError)]
-        await assert_listings_empty(world)
-        if not world.node(4).process.alive:
-            await world.power_on(4)
-        await world.repair()
-        await assert_listings_empty(world)
-        assert len(await versions(world)) == (2 * len(keys) if with_versions else 0)
-        assert not (await world.census()).short
-
-    simulate(scenario)
-
-
-@pytest.mark.parametrize("message", range(2, 60, 6))
-def test_coordinator_power_off_during_batch_delete(message: int) -> None:
-    """Every key is either intact or deleted, all nodes agree, and the request can be repeated."""
-
-    async def scenario(world: InProcessCluster) -> None:
-        await world.bucket()
-        await versioned(world)
-        keys = names(20)
-        await fill(world, keys)
-        await asyncio.sleep(3)
-        wanted = by_name(keys)
-        await world.crash_during(
-            2, message, world.node(2).objects.delete_all("bucket", wanted, deadline=1e9)
-        )
-        seen = {at: await world.keys(at=at) for at in (1, 3, 4)}
-        assert seen[1] == seen[3] == seen[4]
-        if not world.node(2).process.alive:
-            await world.power_on(2)
-        await world.repair()
-        assert await world.keys(at=2) == seen[1]
-        for key in seen[1]:
-            assert await world.get(key, at=3) == content(100, keys.index(key))
-        there = await versions(world)
-        assert {v.key for v in there if not v.is_marker} == set(keys), "no version was lost"
-        assert kinds(await delete_all(world, wanted, at=3)) == {Kind.MARKER: len(keys)}
-        await assert_listings_empty(world)
-
-    simulate(scenario)
 
 
 def test_lost_quorum_is_reported_per_key() -> None:

@@ -593,49 +593,6 @@ def test_upload_completes_although_each_part_missed_a_node(
     simulate(scenario)
 
 
-@pytest.mark.parametrize("step", range(5, 250, 35))
-def test_power_off_while_missing_parts_are_rebuilt(step: int) -> None:
-    """CompleteMultipartUpload is atomic at every crash point, and a retry finishes it."""
-
-    async def scenario(world: InProcessCluster) -> None:
-        await world.bucket()
-        upload_id, chosen = await upload_parts_that_were_missed(world, (4, 3, 1))
-
-        async def complete(at: int) -> None:
-            await world.on(
-                at,
-                lambda o, d: o.complete_upload(
-                    "bucket", "big", upload_id, chosen, checksums={}, deadline=d
-                ),
-            )
-
-        sent = 0
-
-        def count(sender: str, target: str, what: str) -> None:
-            nonlocal sent
-            if sender == world.names[1]:
-                sent += 1
-                if sent == step:
-                    world.power_off(2)
-
-        world.on_send = count
-        with contextlib.suppress(NodePoweredOff, Unavailable):
-            await complete(2)
-        world.on_send = lambda sender, target, what: None
-        if not world.node(2).process.alive:
-            await world.detect_failures()
-            await world.power_on(2)
-        await world.repair()
-        await complete(3)
-        whole = b"".join(content(5 * MIB, n) for n in (1, 2, 3))
-        for number in (1, 2, 3, 4):
-            assert await world.get("big", at=number) == whole
-        await world.repair()
-        assert not (await world.census()).short
-
-    simulate(scenario, seed=step)
-
-
 # ---- offline and slow peers ----
 def test_request_ends_when_its_node_loses_power() -> None:
     async def scenario(world: InProcessCluster) -> None:

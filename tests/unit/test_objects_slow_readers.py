@@ -192,7 +192,7 @@ def test_slow_download_keeps_its_version(change: str) -> None:
         else:
             await world.put("key", b"small", at=2)
         node = world.node(1)
-        active_reads = node.engine.active_reads
+        active_reads = node.engine.data_path.sources.active_reads
         while not slow.done():  # as the job does
             await asyncio.sleep(SHARD_KEEP_INTERVAL_S)
             if active_reads.is_due():

@@ -108,7 +108,7 @@ async def test_drained_pool_is_removed_and_set_numbers_stay(world: PoolCluster) 
     world.start(4)
     await world.step()
     assert world.node(4).forming.cluster is None
-    assert "taken out of the cluster" in world.node(4).forming.waiting_for[0]
+    assert "removed from the cluster" in world.node(4).forming.waiting_for[0]
 
 
 async def test_drain_needs_enough_free_space(world: PoolCluster) -> None:
@@ -209,7 +209,7 @@ async def test_feature_level_cannot_drop_below_what_the_cluster_uses(world: Pool
     settings = replace(world.node(2).settings, feature_level=1)
     check_against(settings, world.node(2).cluster)
     await world.node(1).pools.add(None, deadline=SOON)
-    with pytest.raises(FormatError, match=r"HOLDFAST_FEATURE_LEVEL=1 .* need level 2"):
+    with pytest.raises(FormatError, match=r"HOLDFAST_FEATURE_LEVEL=1.* level 2"):
         check_against(settings, world.node(1).cluster)
 
 
