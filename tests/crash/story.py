@@ -10,7 +10,7 @@ from typing import Any
 from node.errors import NoSuchKey
 from node.limits import KIB
 from tests.crash.world import CrashWorld, settled
-from tests.unit.test_objects_basic import content
+from tests.fakes.in_process_cluster import content
 
 # Sizes of the stories: the rules are the same for small stripes, and a run takes half the time.
 STRIPE_BYTES, INLINE_SHARD_BYTES, PART_BYTES = 64 * KIB, 2 * KIB, 20_000

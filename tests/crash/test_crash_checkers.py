@@ -30,8 +30,7 @@ from tests.crash.run import crash, events_of
 from tests.crash.stories import STORIES
 from tests.crash.story import SMALL_NEW, SMALL_OLD, Story, object_seen
 from tests.crash.world import COORDINATOR, OTHER, CrashWorld
-from tests.fakes.in_process_cluster import NodeProcess
-from tests.unit.test_objects_basic import content
+from tests.fakes.in_process_cluster import NodeProcess, content
 
 
 def moment(label: str, victim: Victim, name: str = "put-inline", nth: int = 0) -> Point:

@@ -11,7 +11,7 @@ from node.model.objects import NewObject
 from node.shards.bodies import BytesBody
 from tests.crash.story import KEY, PART_BYTES, SMALL_OLD, Story, etag_of, object_seen, there
 from tests.crash.world import COORDINATOR, CrashWorld, settled
-from tests.unit.test_objects_basic import content
+from tests.fakes.in_process_cluster import content
 
 PIECES = (content(PART_BYTES, 5), content(3_000, 6))
 
