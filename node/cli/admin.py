@@ -52,7 +52,7 @@ def register(app: typer.Typer) -> None:
         ),
         (
             "migrate",
-            "Migrate buckets from another S3 endpoint, with all their versions, while applications run.",
+            "Migrate buckets with all versions from another S3 endpoint while applications run.",
             migrate.COMMANDS,
         ),
         ("account", "Manage additional accounts, each with its own users and buckets.", _ACCOUNT),
