@@ -8,17 +8,11 @@ from typing import Any
 
 from fastapi import Request
 
-from node.admin_api.ports import (
-    Authorizer,
-    BucketAdmin,
-    ClusterView,
-    Identity,
-    Migrations,
-    Settings,
-)
+from node.admin_api.ports import Authorizer, BucketAdmin, ClusterView, Identity, Migrations
 from node.admin_api.revoked_sessions import RevokedSessions
 from node.admin_api.s3_port import S3Client
 from node.admin_api.session import LoginThrottle
+from node.config.settings import Settings
 from node.runtime.ports import Clock, Rng
 
 DEADLINE = "holdfast.deadline"  # ASGI scope key, set by the console's middleware

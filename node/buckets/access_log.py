@@ -11,7 +11,6 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Protocol
 
 import msgspec
 
@@ -19,6 +18,7 @@ from node.errors import HoldfastError, NoSuchBucket
 from node.limits import ACCESS_LOG_AGE_S, ACCESS_LOG_OBJECT_BYTES, ACCESS_LOG_WAITING_BYTES
 from node.model.buckets import BucketInfo
 from node.observe.log import Log
+from node.observe.metrics.buckets import BucketMetrics
 from node.runtime.ports import Clock, Rng
 
 ACCESS_LOG_WRITE_S = 10.0
@@ -48,10 +48,6 @@ def target_setting(target: Target | None) -> str:
     return "" if target is None else _encoder.encode(target).decode()
 
 
-class Observer(Protocol):
-    def access_lines_dropped(self, n: int) -> None: ...
-
-
 Put = Callable[
     [str, str, str, bytes, float], Awaitable[object]
 ]  # owner, bucket, key, data, deadline
@@ -69,7 +65,7 @@ class _LineBuffer:
 class AccessLog:
     """Buffers and delivers the access log lines of one node."""
 
-    def __init__(self, put: Put, clock: Clock, rng: Rng, observer: Observer, log: Log) -> None:
+    def __init__(self, put: Put, clock: Clock, rng: Rng, observer: BucketMetrics, log: Log) -> None:
         self._put = put
         self._clock = clock
         self._rng = rng

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from typing import Protocol, TypeVar
+from typing import TypeVar
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -37,6 +37,7 @@ from node.limits import BUCKET_CACHE_ENTRIES, BUCKET_CACHE_S, BUCKET_NOTIFY_TIME
 from node.model.buckets import BucketInfo
 from node.model.conditions import Condition
 from node.model.names import check_labels
+from node.observe.metrics.identity import IdentityMetrics
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Record
@@ -49,12 +50,6 @@ BUCKET_NOTIFY_RETRY_S = 0.1
 T = TypeVar("T")
 _PREFIX = "buckets/"
 RENEWALS = 2  # refreshes of a stale bucket per write
-
-
-class ConfigObserver(Protocol):
-    def config_read(self, operation: str, seconds: float) -> None: ...
-
-    def config_read_timeout(self, operation: str) -> None: ...
 
 
 class _Stored(msgspec.Struct):
@@ -81,7 +76,7 @@ class BucketRegistry:
         documents: Documents,
         region: str,
         guard: Guard,
-        observer: ConfigObserver,
+        observer: IdentityMetrics,
         notify_workers: Callable[[bytes, float], Awaitable[object]] | None,
     ) -> None:
         self._cluster = cluster

@@ -11,7 +11,6 @@ A drive whose counters are unknown (after a rebuild or a corrupt register) recou
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
 
 from node.buckets.throttle import Throttle
 from node.drives.gate import DriveGate, DriveState, LocalDrive
@@ -19,6 +18,7 @@ from node.errors import HoldfastError, QuorumLost
 from node.limits import RECOUNT_EVERY_S
 from node.model.buckets import BucketUsage
 from node.observe.log import Log
+from node.observe.metrics.buckets import BucketMetrics
 from node.protocol import drive_ops
 from node.protocol.drive_ops import UsageCounts
 from node.quorum.batches import call_slots
@@ -109,10 +109,6 @@ def _sum(one: UsageCounts, other: UsageCounts) -> UsageCounts:
     )
 
 
-class RecountObserver(Protocol):
-    def usage_corrected(self, n: int) -> None: ...
-
-
 class Recounter:
     """Recounts the usage counters of this node's drives when they are unknown, and periodically as a check."""
 
@@ -121,7 +117,7 @@ class Recounter:
         cluster: Cluster,
         gate: DriveGate,
         throttle: Throttle,
-        observer: RecountObserver,
+        observer: BucketMetrics,
         log: Log,
     ) -> None:
         self._clock = cluster.clock

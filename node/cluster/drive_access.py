@@ -8,26 +8,19 @@ node may enroll.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
 
 import msgspec
 
 from node.cluster.bootstrap import Bootstrap
-from node.cluster.rollback_check import PeerCaller, RollbackCheck, WatermarkExchange
+from node.cluster.rollback_check import RollbackCheck, WatermarkExchange
 from node.cluster.topology import Fingerprint, compare, fingerprint
 from node.drives.format import Format, FormatError, decode_format, encode_format
+from node.drives.gate import DriveGate
 from node.errors import ClientError, DriveFailed, TargetFailed
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
+from node.rpc.client import Peers
 from node.rpc.methods import Method
-
-
-class FormatGate(Protocol):
-    """The part of DriveGate that reads and writes formats."""
-
-    async def ask_at(
-        self, index: int, op: drive_ops.FormatRead | drive_ops.FormatWrite, *, deadline: float
-    ) -> drive_ops.Reply: ...
 
 
 class ReadFormatRequest(msgspec.Struct, array_like=True, frozen=True, tag=1):
@@ -60,7 +53,7 @@ _hello = msgspec.msgpack.Decoder(Hello)
 class ClusterDriveAccess:
     """Implements `DriveAccess` over the drive gate and the peer connections."""
 
-    def __init__(self, me: str, gate: FormatGate, peers: PeerCaller) -> None:
+    def __init__(self, me: str, gate: DriveGate, peers: Peers) -> None:
         self._me = me
         self._gate = gate
         self._peers = peers
@@ -100,7 +93,7 @@ class Handshake:
     def __init__(
         self,
         me: str,
-        gate: FormatGate,
+        gate: DriveGate,
         forming: Bootstrap,
         rollback_check: Callable[[], RollbackCheck | None] = lambda: None,
     ) -> None:
@@ -115,9 +108,7 @@ class Handshake:
         """Returns the incompatible peers, with reasons. This node is not ready while there are any."""
         return {peer: found for peer, found in self._differences.items() if found}
 
-    async def shake_hands(
-        self, peer: str, peers: PeerCaller, *, deadline: float
-    ) -> tuple[str, ...]:
+    async def shake_hands(self, peer: str, peers: Peers, *, deadline: float) -> tuple[str, ...]:
         """Compares with a peer on each connect, learns of its drive replacements and returns the differences."""
         mine = _encoder.encode(self._hello())
         data = await peers.call(peer, Method.FORMING, mine, deadline=deadline)

@@ -18,7 +18,6 @@ import itertools
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol
 
 from google.protobuf.message import DecodeError
 
@@ -29,6 +28,7 @@ from node.guard.observer import Observer
 from node.guard.targets import Target
 from node.limits import QUIET_AFTER_S
 from node.rpc.auth import IncarnationTable, wrong_secret
+from node.rpc.client import Peers
 from node.rpc.errors import BAD_MESSAGE, STALE_INCARNATION, UNKNOWN_NODE, WRONG_TARGET, PeerRefused
 from node.rpc.link import Identity
 from node.rpc.wire.holdfast import peer_pb2 as pb
@@ -61,18 +61,6 @@ class PeerState:
     since_s: float
     suspicion: float
     versions: Mapping[str, int]
-
-
-class PeerLinks(Protocol):
-    """The part of node.rpc.client.Peers that membership notifies."""
-
-    def lost(self, peer: str) -> None: ...
-
-    def returned(self, peer: str) -> None: ...
-
-    def kick(self, peer: str) -> None: ...
-
-    def on_life(self, callback: Callable[[str], None]) -> None: ...
 
 
 class _Peer:
@@ -122,7 +110,7 @@ class Membership:
         me: Identity,
         peers: Sequence[str],
         heartbeats: HeartbeatSender,
-        links: PeerLinks,
+        links: Peers,
         clock: Clock,
         observer: Observer,
         roster: IncarnationTable,

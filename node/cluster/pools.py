@@ -16,7 +16,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import AbstractAsyncContextManager
-from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -25,7 +24,7 @@ from erasure.geometry import Geometry
 from node.cluster.bootstrap import Bootstrap
 from node.cluster.format_files import DriveAccess
 from node.cluster.lock_server import LOCKS_RECOVERING
-from node.cluster.membership import PeerState, Status
+from node.cluster.membership import Membership, Status
 from node.cluster.topology import parity_for
 from node.config.feature_levels import OLDEST, POOLS
 from node.config.settings import ConfiguredPool, Settings
@@ -53,16 +52,6 @@ CAPACITY = "capacity_gib"  # total of its drives
 FREE = "free_gib"  # likewise
 
 
-class PeerStates(Protocol):
-    """The part of Membership that reports the state of peers."""
-
-    def state(self, peer: str) -> PeerState: ...
-
-    def states(self) -> tuple[PeerState, ...]: ...
-
-    def is_unlisted_online(self, node: str) -> bool: ...
-
-
 class PoolManager:
     """Executes pool and node commands, and their follow-up steps (`run_once`)."""
 
@@ -72,7 +61,7 @@ class PoolManager:
         settings: Settings,
         forming: Bootstrap,
         access: DriveAccess,
-        members: PeerStates,
+        members: Membership,
         shake_hands: Callable[[str, float], Awaitable[tuple[str, ...]]],
         alone: Callable[[float], AbstractAsyncContextManager[Callable[[], None]]],
         own: Callable[[str], int],

@@ -18,60 +18,24 @@ failure may not be remembered by any node.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Sequence
-from typing import Protocol
+from collections.abc import Iterable
 
 import msgspec
 
-from node.cluster.membership import Status
+from node.cluster.membership import Membership, Status
 from node.cluster.topology import Topology
-from node.drives.gate import DriveState, LocalDrive
+from node.drives.gate import DriveGate, DriveState
 from node.errors import ClientError, HoldfastError
 from node.limits import OFFLINE_AFTER_S, WATERMARK_INTERVAL_S, WATERMARK_PEER_TIMEOUT_S
 from node.protocol import drive_ops, watermarks
 from node.protocol.drive_ops import Watermark
+from node.rpc.client import Peers
 from node.rpc.methods import Method
 from node.runtime.ports import Clock
 
 WATERMARK_TIMEOUT_S = 1.0
 
 Marks = watermarks.Watermarks
-
-
-class WatermarkGate(Protocol):
-    """The part of DriveGate that the rollback check uses."""
-
-    def local_drives(self) -> Sequence[LocalDrive]: ...
-
-    async def ask(
-        self, drive_id: bytes, op: drive_ops.Remember, *, deadline: float
-    ) -> drive_ops.Reply: ...
-
-    def look(self, drive_id: bytes) -> None: ...
-
-
-class PeerCaller(Protocol):
-    """The part of node.rpc.client.Peers that sends a request."""
-
-    def call(
-        self, peer: str, method: Method, payload: bytes, *, deadline: float
-    ) -> asyncio.Future[bytes]: ...
-
-
-class PeerLiveness(Protocol):
-    """The part of Membership that reports which peers are online."""
-
-    def alive(self) -> tuple[str, ...]: ...
-
-    def state(self, peer: str) -> PeerStatus: ...
-
-
-class PeerStatus(Protocol):
-    @property
-    def status(self) -> Status: ...
-
-    @property
-    def incarnation(self) -> int: ...
 
 
 class WatermarkExchange(msgspec.Struct, array_like=True, frozen=True, tag=4):
@@ -89,7 +53,7 @@ class RollbackCheck:
     """This node's side of the rollback check. Call `adopt` once the cluster is known, then `run_once` when due."""
 
     def __init__(
-        self, me: str, gate: WatermarkGate, peers: PeerCaller, members: PeerLiveness, clock: Clock
+        self, me: str, gate: DriveGate, peers: Peers, members: Membership, clock: Clock
     ) -> None:
         self._me = me
         self._gate = gate

@@ -15,19 +15,12 @@ from starlette.exceptions import HTTPException
 from iam.errors import IamError
 from node.admin_api.access import AccessControl
 from node.admin_api.errors import ErrorInfo, NotLoggedIn, translate
-from node.admin_api.ports import (
-    Authorizer,
-    BucketAdmin,
-    ClusterView,
-    Identity,
-    Metrics,
-    Migrations,
-    Settings,
-)
+from node.admin_api.ports import Authorizer, BucketAdmin, ClusterView, Identity, Migrations
 from node.admin_api.revoked_sessions import RevokedSessions
 from node.admin_api.routes import router as api
 from node.admin_api.s3_port import S3Client
 from node.admin_api.services import Services
+from node.config.settings import Settings
 from node.console.json_api import json_router
 from node.console.middleware import RequestMiddleware
 from node.console.pages import bucket_pages, cluster_pages, identity_pages
@@ -38,6 +31,7 @@ from node.errors import HoldfastError
 from node.guard.guard import Guard
 from node.http.asgi import Receive, Scope, Send
 from node.identity.ports import Documents
+from node.observe.metrics.requests import RequestMetrics
 from node.runtime.ports import Clock, Rng
 
 PAGES: tuple[PageModule, ...] = (
@@ -73,7 +67,7 @@ def create_console(
     documents: Callable[[], Documents],
     view: ClusterView,
     migrations: Callable[[], Migrations],
-    metrics: Metrics,
+    metrics: RequestMetrics,
     clock: Clock,
     rng: Rng,
     settings: Settings,

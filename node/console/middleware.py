@@ -13,7 +13,6 @@ import msgspec
 
 from node import limits
 from node.admin_api.errors import ErrorInfo, translate
-from node.admin_api.ports import Metrics
 from node.admin_api.services import DEADLINE
 from node.errors import CodedError, Shed
 from node.guard.guard import Guard
@@ -21,6 +20,7 @@ from node.guard.policy import ADMIN
 from node.http.asgi import ABORT, Message, Receive, Scope, Send
 from node.observe import audit
 from node.observe.log import request_id as request_ids
+from node.observe.metrics.requests import RequestMetrics
 from node.runtime.ports import Clock, Rng
 
 REQUEST_ID = "holdfast.request"  # ASGI scope key
@@ -97,7 +97,7 @@ class RequestMiddleware:
     """Runs each request under its guard policy and turns every exception into a response."""
 
     def __init__(
-        self, app: Any, guard: Guard, clock: Clock, rng: Rng, metrics: Metrics, log: Any
+        self, app: Any, guard: Guard, clock: Clock, rng: Rng, metrics: RequestMetrics, log: Any
     ) -> None:
         self._app = app
         self._guard = guard

@@ -41,8 +41,10 @@ from node.limits import (
     DRIVE_UNRESPONSIVE_CHECK_S,
     LATE_DRIVE_S,
 )
+from node.observe.metrics.drives import DriveMetrics
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
+from node.runtime.arena import Slab
 from node.runtime.ports import Clock
 from node.runtime.scheduling import aligned_delay
 
@@ -86,12 +88,6 @@ _UNRESPONSIVE = frozenset({DriveState.HUNG, DriveState.OFFLINE})
 _REFUSING = frozenset({DriveState.HUNG, DriveState.CONDEMNED})
 
 
-class Pinnable(Protocol):
-    def pin(self) -> None: ...
-
-    def unpin(self) -> None: ...
-
-
 class DriveService(Protocol):
     """A connection to a drive process, with lifecycle control. Implemented in node.runtime.drive_client."""
 
@@ -110,20 +106,6 @@ class DriveService(Protocol):
     def stop(self) -> None: ...
 
     def restart(self) -> None: ...
-
-
-class DriveMetrics(Protocol):
-    def disk_check(self, seconds: float) -> None: ...
-
-    def disk_check_timeout(self, set_drive: str) -> None: ...
-
-    def drive_state(self, drive: str, state: int) -> None: ...
-
-    def drive_operation(self, drive: str, operation: str, seconds: float) -> None: ...
-
-    def drive_usage(self, drive: str, total: int, free: int, reserve: int) -> None: ...
-
-    def drive_sync(self, drive: str, s: float) -> None: ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -263,7 +245,7 @@ class DriveGate:
         *,
         operation: str | None = None,
         deadline: float,
-        slabs: Sequence[Pinnable] = (),
+        slabs: Sequence[Slab] = (),
     ) -> asyncio.Future[bytes]:
         """Sends an operation and returns the encoded reply, which may be a Failed. Guard errors are Unavailable."""
         drive = self._by_id.get(drive_id)
@@ -280,7 +262,7 @@ class DriveGate:
         operation: str,
         deadline: float,
         late_s: float = LATE_DRIVE_S,
-        slabs: Sequence[Pinnable] = (),
+        slabs: Sequence[Slab] = (),
     ) -> asyncio.Future[T]:
         """Sends each (drive id, encoded operation) and returns `made(replies)`, with the encoded replies in order.
 
@@ -342,7 +324,7 @@ class DriveGate:
         drive: _MonitoredDrive,
         frame: bytes,
         operation: str,
-        slabs: Sequence[Pinnable],
+        slabs: Sequence[Slab],
         answered: Answered,
     ) -> None:
         """Sends an operation, records its latency, and keeps `slabs` pinned until the drive replies."""
@@ -366,7 +348,7 @@ class DriveGate:
         op: drive_ops.DriveOp,
         *,
         deadline: float,
-        slabs: Sequence[Pinnable] = (),
+        slabs: Sequence[Slab] = (),
     ) -> drive_ops.Reply:
         """Sends an operation and returns the decoded reply. Raises DriveFailed for a Failed reply."""
         return _checked(await self.call(drive_id, op, deadline=deadline, slabs=slabs))
@@ -385,7 +367,7 @@ class DriveGate:
         op: drive_ops.DriveOp | bytes,
         operation: str | None,
         deadline: float,
-        slabs: Sequence[Pinnable],
+        slabs: Sequence[Slab],
     ) -> asyncio.Future[bytes]:
         data = op if isinstance(op, bytes) else drive_ops.encode(op)
         name = operation or operation_of(data)
@@ -613,7 +595,7 @@ def _state_after_good_check(
 
 
 def _pinned(
-    submit: Callable[[bytes], asyncio.Future[bytes]], frame: bytes, slabs: Sequence[Pinnable]
+    submit: Callable[[bytes], asyncio.Future[bytes]], frame: bytes, slabs: Sequence[Slab]
 ) -> asyncio.Future[bytes]:
     """Submits with the slabs pinned until the drive replies. Returns a future that the guard may fail earlier."""
     for slab in slabs:

@@ -32,9 +32,9 @@ from node.identity.service import Identity
 from node.observe import audit
 from node.observe.log import get_logger
 from node.observe.log import request_id as request_ids
+from node.observe.metrics.requests import RequestMetrics
 from node.runtime.ports import Clock, Rng
 from node.s3.errors import retry_headers
-from node.s3.ports import Metrics
 
 # IAM is a global service: clients always sign for this region.
 _REGIONS = frozenset({"us-east-1"})
@@ -64,7 +64,7 @@ class QueryApi:
         identity: Callable[[], Identity],
         issuers: TokenVerifier,
         guard: Guard,
-        metrics: Metrics,
+        metrics: RequestMetrics,
         clock: Clock,
         rng: Rng,
         *,

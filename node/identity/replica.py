@@ -39,7 +39,8 @@ from node.errors import DeadlineExceeded, HoldfastError, OutcomeUnknown, Unavail
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN, JOBS
 from node.identity.directory_encryption import DOCUMENT, DecryptedDirectory, DirectoryCipher
-from node.identity.ports import Broadcaster, Document, Documents, LocalCopies, Metrics
+from node.identity.ports import Broadcaster, Document, Documents, LocalCopies
+from node.observe.metrics.identity import IdentityMetrics
 from node.runtime.ports import Clock, Rng
 from node.runtime.scheduling import aligned_delay
 
@@ -73,7 +74,7 @@ class DirectoryReplica:
         guard: Guard,
         clock: Clock,
         rng: Rng,
-        metrics: Metrics,
+        metrics: IdentityMetrics,
         publish: Callable[[str, int], None],
         highest_seen: Callable[[], int],
         below: Callable[[int], tuple[str, ...]] = lambda level: (),

@@ -34,10 +34,11 @@ from node.identity.changes import DirectoryChanges
 from node.identity.directory_encryption import DirectoryCipher, Keks, derive_keks
 from node.identity.key_usage import KeyUsageTracker
 from node.identity.mfa_verifier import MfaVerifier
-from node.identity.ports import Broadcaster, Documents, LocalCopies, Metrics
+from node.identity.ports import Broadcaster, Documents, LocalCopies
 from node.identity.replica import DirectoryReplica, DirectorySnapshot
 from node.identity.service_roles import ServiceRoles
 from node.identity.sessions import Sessions
+from node.observe.metrics.identity import IdentityMetrics
 from node.runtime.ports import Clock, Cpu, Rng
 
 
@@ -348,7 +349,7 @@ async def create_identity(
     clock: Clock,
     rng: Rng,
     cpu: Cpu,
-    metrics: Metrics,
+    metrics: IdentityMetrics,
     publish: Callable[[str, int], None],
     highest_seen: Callable[[], int],
     below: Callable[[int], tuple[str, ...]],

@@ -32,9 +32,9 @@ from node.minio_admin.types import Call, Refused, Route, Services, invalid_argum
 from node.observe import audit
 from node.observe.log import get_logger
 from node.observe.log import request_id as request_ids
+from node.observe.metrics.requests import RequestMetrics
 from node.runtime.ports import Clock, Rng
 from node.s3.errors import Fault, retry_headers
-from node.s3.ports import Metrics
 
 _POLICY = ADMIN["query"]
 _SCOPE = SigningScope(services=("s3",), regions=frozenset({""}))
@@ -50,7 +50,7 @@ class MinioAdminApi:
         identity: Callable[[], Identity],
         sealer: BodyCipher,
         guard: Guard,
-        metrics: Metrics,
+        metrics: RequestMetrics,
         clock: Clock,
         rng: Rng,
         *,

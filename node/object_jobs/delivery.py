@@ -24,6 +24,7 @@ from node.errors import HoldfastError
 from node.limits import EVENTS_CONCURRENCY, EVENTS_KEEP_S, MAX_EVENTS_BACKOFF_S
 from node.model.notifications import Event
 from node.observe.log import Log
+from node.observe.metrics.buckets import DeliveryMetrics
 from node.protocol import epoch as ep
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
 
@@ -58,20 +59,6 @@ class EventSender(Protocol):
 
     async def give_up(self, event: Event) -> None:
         """Handles an event that is dropped and will not be retried."""
-        ...
-
-
-class Observer(Protocol):
-    def events_waiting(self, n: int) -> None:
-        """Reports the number of events in all outboxes, or 0 unless this node is in charge."""
-        ...
-
-    def event_sent(self, outcome: str) -> None:
-        """Counts an attempt. `outcome` is delivered, failed or dropped."""
-        ...
-
-    def oldest_event(self, seconds: float) -> None:
-        """Reports the age of the oldest queued event, or 0."""
         ...
 
 
@@ -127,7 +114,7 @@ class Delivery:
         lister: Lister,
         prefix: str,
         sender: EventSender,
-        observer: Observer,
+        observer: DeliveryMetrics,
         log: Log,
     ) -> None:
         self._cluster = cluster

@@ -18,7 +18,6 @@ import zlib
 from collections.abc import Container, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Protocol
 from uuid import UUID
 
 import msgspec
@@ -47,6 +46,7 @@ from node.model.versions import public_id
 from node.objects.object_lock import ObjectLock
 from node.objects.store import ObjectStore
 from node.observe.log import Log
+from node.observe.metrics.buckets import BucketMetrics
 from node.protocol.record import Record
 from node.quorum.sets import SYSTEM_BUCKET, Cluster
 from node.runtime.ports import Cpu, Rng
@@ -57,10 +57,6 @@ INVENTORY_CONCURRENCY = 8
 _PREFIX = "inventory/"  # followed by BUCKET/CONFIGURATION_ID
 PAGE_KEYS = 200  # rows are built on the event loop; this many take 3 ms
 _ORIGIN = RequestOrigin(principal="s3.amazonaws.com")
-
-
-class Observer(Protocol):
-    def inventory_delivered(self) -> None: ...
 
 
 class Report(msgspec.Struct, frozen=True):
@@ -128,7 +124,7 @@ class InventoryJob:
         throttle: Throttle,
         cpu: Cpu,
         rng: Rng,
-        observer: Observer,
+        observer: BucketMetrics,
         log: Log,
         day_s: float,
     ) -> None:

@@ -13,7 +13,6 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Protocol
 
 import msgspec
 
@@ -35,6 +34,7 @@ from node.model.replication_changes import is_unreplicated
 from node.object_jobs.cold_storage import ColdStorage
 from node.objects.store import ObjectStore
 from node.observe.log import Log
+from node.observe.metrics.buckets import BucketMetrics
 from node.protocol.record import Kind, Record
 from node.quorum.sets import Cluster
 
@@ -44,12 +44,6 @@ LIFECYCLE_DEADLINE_S = 30.0  # per delete or page
 TRANSITION_CONCURRENCY = 2  # while no clients are being served
 _NAME = "lifecycle/progress"
 _PAGE = 1000
-
-
-class Observer(Protocol):
-    def expired(self, what: str) -> None:
-        """Counts a deletion. `what` is current, noncurrent, marker or upload."""
-        ...
 
 
 class LifecycleCursor(msgspec.Struct, frozen=True):
@@ -112,7 +106,7 @@ class Lifecycle:
         cold: ColdStorage,
         documents: Documents,
         throttle: Throttle,
-        observer: Observer,
+        observer: BucketMetrics,
         log: Log,
         day_s: float,
     ) -> None:

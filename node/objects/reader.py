@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Protocol
 
 from node.buckets.corruption import MonitoredReading, log_corrupt
 from node.buckets.encryption import DecryptedReading, Encrypter
@@ -23,6 +22,7 @@ from node.model.objects import ByteRange, ObjectReader
 from node.model.versions import shown_id
 from node.objects.cold_reader import ColdData, ColdObjectReader
 from node.objects.versions import PlacedKey, Versions
+from node.observe.metrics.integrity import IntegrityMetrics
 from node.protocol import drive_ops
 from node.protocol.record import Kind, Record, catalog_key
 from node.quorum.lookup import Lookup, LookupResult
@@ -30,16 +30,6 @@ from node.quorum.sets import Cluster
 from node.shards.inline import inline_bytes
 from node.shards.reader import MemoryReading, ObjectReading
 from node.shards.streams import ShardSources
-
-
-class ReadObserver(Protocol):
-    """Metrics about reads."""
-
-    def shard_replaced(self, reason: str) -> None: ...
-
-    def corrupt_block(self, drive: str) -> None: ...
-
-    def corrupt_read(self) -> None: ...
 
 
 class Reader:
@@ -54,7 +44,7 @@ class Reader:
         encrypter: Encrypter,
         sources: ShardSources,
         cold_data: ColdData,
-        observer: ReadObserver,
+        observer: IntegrityMetrics,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock

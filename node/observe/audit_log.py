@@ -14,13 +14,14 @@ import socket
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import TypeVar
 from urllib.parse import urlsplit
 
 from node.errors import Unavailable
 from node.limits import AUDIT_BATCH_BYTES, AUDIT_WAITING_BYTES, MIB
 from node.observe.audit import within_limit
 from node.observe.log import Log
+from node.observe.metrics.process import AuditMetrics
 from node.runtime.ports import Clock
 
 AUDIT_SYNC_S = 0.2  # interval between syncs
@@ -34,11 +35,6 @@ _PRIORITY = 13 * 8 + 6  # log audit, informational
 
 T = TypeVar("T")
 Send = Callable[[bytes], Awaitable[None]]  # raises Unavailable if the lines were not accepted
-
-
-class Observer(Protocol):
-    def audit_dropped(self, n: int) -> None: ...
-    def audit_waiting(self, size_bytes: int) -> None: ...
 
 
 # ---- storage ----
@@ -174,7 +170,7 @@ class AuditLog:
         *,
         refuses: bool,
         clock: Clock,
-        observer: Observer,
+        observer: AuditMetrics,
         log: Log,
     ) -> None:
         self.refuses = refuses

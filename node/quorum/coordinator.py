@@ -21,7 +21,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Mapping
-from typing import Protocol
 
 from locks.round import Round, RoundState
 from node.errors import LockContended, NoSuchBucket, OutcomeUnknown, QuorumLost, Unavailable
@@ -34,6 +33,7 @@ from node.limits import (
     UNLOCK_DELAY_S,
 )
 from node.model.conditions import Condition, DestinationOccupied, vacant
+from node.observe.metrics.quorum import QuorumMetrics
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
@@ -52,16 +52,6 @@ _UNNUMBERED = ("multipart/", "part/", records.VERSION_PREFIX)
 RecordFactory = Callable[[bytes, bytes], Record]  # builds the record from (epoch, base)
 
 
-class WriteObserver(Protocol):
-    """Metrics of writes."""
-
-    def stripe_margin(self, set_index: int, margin: int) -> None: ...
-
-    def straggler(self, cls: str) -> None:
-        """Counts a write that was acknowledged before all of its drives responded."""
-        ...
-
-
 class Coordinator:
     """Commits records to a write quorum of drives."""
 
@@ -72,7 +62,7 @@ class Coordinator:
         locks: KeyLocks,
         epochs: EpochCache,
         attempts: ep.Attempts,
-        observer: WriteObserver,
+        observer: QuorumMetrics,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock

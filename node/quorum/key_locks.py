@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection
-from typing import Protocol
 
 import msgspec
 
@@ -21,6 +20,7 @@ from locks.messages import encode as encode_lock
 from locks.round import LossCause, Round, RoundState
 from node.errors import LockContended, QuorumLost
 from node.limits import FINISH_TIMEOUT_S, LOCK_ATTEMPT_S, LOCK_LATE_S
+from node.observe.metrics.locks import LockMetrics
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.quorum import messages
@@ -28,14 +28,6 @@ from node.quorum.epoch_cache import EpochCache
 from node.quorum.fan_out import FanOut
 from node.quorum.lookup import Lookup
 from node.quorum.sets import SYSTEM_BUCKET, Cluster, Reachability, SetMember, SetView
-
-
-class LockTimeoutObserver(Protocol):
-    """Metrics of key locks."""
-
-    def lock_timeout(self, operation: str) -> None:
-        """Counts a lock that had no quorum. `operation` is a result of `lock_class`."""
-        ...
 
 
 class LockedKey(msgspec.Struct):
@@ -62,7 +54,7 @@ class KeyLocks:
         locks: LockService,
         epochs: EpochCache,
         incarnation: int,
-        observer: LockTimeoutObserver,
+        observer: LockMetrics,
         first_owner: int = 0,
     ) -> None:
         """`first_owner` is where this process's owner numbers start. Each process of a node has its own range."""

@@ -19,7 +19,6 @@ import statistics
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping
 from itertools import repeat
-from typing import Protocol
 
 from node.limits import (
     HEDGE_CEILING_S,
@@ -29,6 +28,7 @@ from node.limits import (
     SLOW_KEEP_S,
     STRAGGLER_TIMEOUT_S,
 )
+from node.observe.metrics.quorum import QuorumMetrics
 from node.runtime.ports import Clock
 
 SPEED_SAMPLES = 64  # per node and request kind
@@ -56,14 +56,6 @@ CEILINGS_S = {
 # A hedged read costs other nodes work, so it has a higher floor. The other timeouts only limit the wait for quiet
 # or slow nodes.
 _FLOORS_S = dict.fromkeys(RequestKind, SLOW_FLOOR_S) | {RequestKind.READ: HEDGE_FLOOR_S}
-
-
-class LatencyObserver(Protocol):
-    def answer_time(self, peer: str, cls: str, seconds: float) -> None: ...
-
-    def late_after(self, cls: str, seconds: float) -> None: ...
-
-    def peer_slow(self, peer: str, is_slow: bool) -> None: ...
 
 
 class _Samples:
@@ -106,7 +98,7 @@ class LatencyTracker:
         sites, ceiling_s = known if nodes is None else map(self._site_of, nodes), CEILINGS_S[work]
         return max(map(known.get, sites, repeat(ceiling_s)), default=ceiling_s)
 
-    def evaluate(self, observer: LatencyObserver) -> None:
+    def evaluate(self, observer: QuorumMetrics) -> None:
         """Updates the timeouts and the set of slow nodes. Called twice a second."""
         now = self._clock.monotonic()
         for work, by_node in self._answers.items():

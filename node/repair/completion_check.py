@@ -9,10 +9,10 @@ errors. SCAN_INTERVAL_FACTOR limits the share of time spent scanning.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
 
 from node.limits import REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
 from node.observe.log import Log
+from node.observe.metrics.repair import RepairMetrics
 from node.protocol import drive_ops
 from node.quorum.batches import call_slots
 from node.quorum.sets import Cluster
@@ -24,10 +24,6 @@ SCAN_INTERVAL_FACTOR = 9.0  # times the last scan's duration: at most a tenth of
 CAUGHT_UP_AGE_S = 10.0  # repair has caught up when no queue entry is older
 
 
-class CompletionObserver(Protocol):
-    def completion_failures(self, n: int) -> None: ...
-
-
 class CompletionCheck:
     """Starts redundancy scans after repair and queues the degraded keys that they find."""
 
@@ -37,7 +33,7 @@ class CompletionCheck:
         census: RedundancyScanner,
         repairs: RepairQueue,
         filling: Callable[[], bool],
-        observer: CompletionObserver,
+        observer: RepairMetrics,
         log: Log,
     ) -> None:
         """`filling` returns whether any node is known to be rebuilding a drive."""

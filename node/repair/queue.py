@@ -12,7 +12,6 @@ from __future__ import annotations
 import heapq
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Protocol
 
 from node import limits
 from node.buckets.documents import DocumentConflict
@@ -24,6 +23,7 @@ from node.errors import HoldfastError
 from node.limits import REPAIR_CONCURRENCY, REPAIR_DEADLINE_S, REPAIR_GROUP_KEYS, REPAIR_RUN_S
 from node.model.conditions import Condition
 from node.observe.log import Log
+from node.observe.metrics.repair import RepairMetrics
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
@@ -40,18 +40,6 @@ MAX_BACKOFF_ENTRIES = 65_536  # failed objects whose backoff a node tracks
 
 # Number of most urgent entries that are processed before the next ones.
 _STEP_ENTRIES = REPAIR_CONCURRENCY * REPAIR_GROUP_KEYS
-
-
-class RepairObserver(Protocol):
-    def repair_queue(self, depth: int, oldest_s: float) -> None: ...
-
-    def repaired(self, n: int) -> None: ...
-
-    def recommitted(self) -> None: ...
-
-    def completion_failures(self, n: int) -> None:
-        """Counts repairs after which a reachable drive was still missing shards."""
-        ...
 
 
 @dataclass(slots=True, kw_only=True)
@@ -115,7 +103,7 @@ class RepairQueue:
         repairer: KeyRepairer,
         writer: Coordinator,
         buckets: BucketRegistry,
-        observer: RepairObserver,
+        observer: RepairMetrics,
         log: Log,
         pause: PauseSwitch,
         throttle: Throttle,

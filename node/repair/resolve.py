@@ -11,27 +11,17 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
-from typing import Protocol
 
 from node.drives.gate import DriveGate
 from node.errors import HoldfastError
 from node.limits import REPAIR_CONCURRENCY, RESOLVE_AFTER_S
+from node.observe.metrics.repair import RepairMetrics
 from node.protocol import drive_ops
 from node.quorum.sets import Cluster, SetView
 from node.repair.key_repair import KeyRepairer
 from node.repair.pending import PendingQueue, QueuePage
 
 RESOLVE_DEADLINE_S = 10.0  # per key
-
-
-class ResolverObserver(Protocol):
-    def undecided(self, n: int, oldest_s: float) -> None: ...
-
-    def settled(self, direction: str) -> None:
-        """Counts a resolved write: forward (completed), back (proved dead) or superseded (by a newer write)."""
-        ...
-
-    def resolve_failed(self) -> None: ...
 
 
 @dataclass(slots=True, kw_only=True)
@@ -49,7 +39,7 @@ class Resolver:
     """Resolves this node's share of the in-doubt writes."""
 
     def __init__(
-        self, cluster: Cluster, gate: DriveGate, repairer: KeyRepairer, observer: ResolverObserver
+        self, cluster: Cluster, gate: DriveGate, repairer: KeyRepairer, observer: RepairMetrics
     ) -> None:
         self._clock = cluster.clock
         self._pending = PendingQueue(cluster, gate, writes=True)

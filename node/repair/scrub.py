@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
-from typing import Protocol
 
 import msgspec
 
@@ -21,6 +20,7 @@ from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import DriveFailed, HoldfastError
 from node.limits import MIB, REPAIR_DEADLINE_S, SCRUB_EVERY_S
 from node.observe.log import Log
+from node.observe.metrics.integrity import IntegrityMetrics
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault, ScrubState
 from node.quorum.sets import Cluster, SetView
@@ -33,16 +33,6 @@ SCRUB_MARK_S = 5.0  # interval between saves of the cursor
 SCRUB_RUN_S = 30.0
 
 _set = msgspec.structs.replace
-
-
-class ScrubObserver(Protocol):
-    def scrubbed(self, drive: str, timestamp_s: float) -> None: ...
-
-    def scrub_read(self, drive: str, size_bytes: int) -> None: ...
-
-    def scrub_fault(self, reason: str) -> None: ...
-
-    def corrupt_block(self, drive: str) -> None: ...
 
 
 @dataclass(slots=True)
@@ -69,7 +59,7 @@ class Scrubber:
         cluster: Cluster,
         gate: DriveGate,
         throttle: Throttle,
-        observer: ScrubObserver,
+        observer: IntegrityMetrics,
         log: Log,
     ) -> None:
         self._cluster = cluster

@@ -17,11 +17,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Protocol
 
 from node.drives.gate import DriveGate, DriveState
 from node.errors import HoldfastError, QuorumLost
 from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S, REPAIR_DEADLINE_S
+from node.observe.metrics.repair import RepairMetrics
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import TombstoneState
@@ -34,18 +34,6 @@ COLLECT_WAITING = 4096  # tombstones in their grace period
 COLLECT_MAX_DEFER_S = 3600.0  # how long the repair queue may defer collection
 
 Tombstone = tuple[bytes, bytes]  # key, epoch
-
-
-class CollectObserver(Protocol):
-    def tombstones(self, n: int) -> None:
-        """Reports the highest tombstone count of this node's drives."""
-        ...
-
-    def collected(self, n: int) -> None: ...
-
-    def collect_lacking(self, n: int) -> None:
-        """Counts tombstones that a drive is missing, which must be repaired before they can be dropped."""
-        ...
 
 
 @dataclass(slots=True)
@@ -68,7 +56,7 @@ class TombstoneCollector:
         cluster: Cluster,
         gate: DriveGate,
         repairer: KeyRepairer,
-        observer: CollectObserver,
+        observer: RepairMetrics,
         busy: Callable[[], bool],
     ) -> None:
         """`busy` returns whether repairs are waiting."""

@@ -20,12 +20,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from enum import StrEnum
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 from node import limits
 from node.errors import Shed
 from node.guard.bulkhead import Bulkhead
 from node.guard.policy import S3_LANES, AdmissionClass
+from node.observe.metrics.requests import RequestMetrics
 from node.runtime.ports import Clock
 from node.s3.types import BodyKind, Operation
 
@@ -62,16 +63,6 @@ def classify(operation: Operation, body_bytes: int) -> tuple[Traffic, int]:
     if operation.method in ("GET", "HEAD", "OPTIONS"):
         return Traffic.READ, limits.REQUEST_BYTES
     return Traffic.WRITE, limits.REQUEST_BYTES + BODY_COPIES * body_bytes
-
-
-class Observer(Protocol):
-    def admission(self, traffic: str, state: str, delta: int) -> None:
-        """Adjusts the number of running or waiting requests of a class."""
-        ...
-
-    def refused(self, traffic: str) -> None:
-        """Counts a rejected request."""
-        ...
 
 
 class Permit:
@@ -320,7 +311,7 @@ class Admission:
     def __init__(
         self,
         clock: Clock,
-        observer: Observer,
+        observer: RequestMetrics,
         memory_bytes: int,
         lanes: Mapping[str, AdmissionClass] = S3_LANES,
     ) -> None:

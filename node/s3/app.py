@@ -7,7 +7,7 @@ request.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any, Protocol
 
 from fastapi import FastAPI, Request, Response
@@ -15,6 +15,7 @@ from fastapi.responses import JSONResponse
 from starlette.routing import Route
 
 from node import limits
+from node.config.settings import Settings
 from node.guard.bulkhead import Bulkhead
 from node.guard.guard import Guard
 from node.guard.memory import divide
@@ -22,13 +23,14 @@ from node.guard.policy import S3_OPERATIONS
 from node.http.asgi import Receive, Scope, Send
 from node.identity.service import Identity
 from node.objects.store import ObjectStore
+from node.observe.health import Health
+from node.observe.metrics.requests import RequestMetrics
 from node.observe.recent import RingBuffer, TracedRequest
 from node.runtime.ports import Clock, Rng
 from node.s3.authorization.access import Access
 from node.s3.local_client import LocalS3Client
 from node.s3.operations.table import CONTROL, OPERATIONS, PAGES, policy_names
 from node.s3.pipeline import S3Pipeline, host_id
-from node.s3.ports import Health, Metrics
 from node.s3.routing import Router, virtual_bucket
 from node.s3.types import Services
 
@@ -39,31 +41,6 @@ _READS = frozenset({"GET", "HEAD"})
 _NO = frozenset({"", "0", "false", "no", "off"})
 
 HealthResult = tuple[bool, dict[str, Any]]
-
-
-class Settings(Protocol):
-    """The part of node.config.settings.Settings that the API layer reads."""
-
-    @property
-    def node(self) -> str: ...
-    @property
-    def region(self) -> str: ...
-    @property
-    def domain(self) -> str | None: ...
-    @property
-    def website_domain(self) -> str | None: ...
-    @property
-    def webhooks(self) -> Mapping[str, object]: ...
-    @property
-    def replication_targets(self) -> Mapping[str, object]: ...
-    @property
-    def storage_classes(self) -> Mapping[str, object]: ...
-    @property
-    def lifecycle_day_s(self) -> float: ...
-    @property
-    def memory_limit_bytes(self) -> int: ...
-    @property
-    def trusted_proxies(self) -> tuple[str, ...]: ...
 
 
 class OtherApi(Protocol):
@@ -132,7 +109,7 @@ def _is_signed(scope: Scope) -> bool:
 def create_app(
     store: Callable[[], ObjectStore],
     identity: Callable[[], Identity],
-    metrics: Metrics,
+    metrics: RequestMetrics,
     clock: Clock,
     rng: Rng,
     settings: Settings,

@@ -38,6 +38,7 @@ from node.model.objects import ObjectReader
 from node.observe import audit
 from node.observe.log import get_logger
 from node.observe.log import request_id as request_ids
+from node.observe.metrics.requests import RequestMetrics
 from node.observe.recent import RingBuffer, TracedRequest
 from node.s3 import errors
 from node.s3.access_log import line_of
@@ -48,7 +49,6 @@ from node.s3.messages import codec
 from node.s3.messages.body import open_body
 from node.s3.messages.codec import text_header
 from node.s3.messages.headers import CHECKSUM_HEADERS, checksum_algorithm
-from node.s3.ports import Metrics
 from node.s3.responder import XML, Responder
 from node.s3.routing import Router, is_control
 from node.s3.types import BodyKind, Operation, Reply, Request, Services
@@ -73,7 +73,7 @@ class S3Pipeline:
         router: Router,
         guard: Guard,
         bounds_s: Mapping[str, float],
-        metrics: Metrics,
+        metrics: RequestMetrics,
         memory_bytes: int,
         log: Any = None,
         trace: RingBuffer[TracedRequest] | None = None,

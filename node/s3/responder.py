@@ -8,8 +8,8 @@ from typing import Any
 
 from node import limits
 from node.http.asgi import Send
+from node.observe.metrics.requests import RequestMetrics
 from node.s3.admission import Permit
-from node.s3.ports import Metrics
 from node.s3.types import Reply
 from node.xml_writer import DECLARATION
 
@@ -25,7 +25,7 @@ class Responder:
     )  # fmt: skip
 
     def __init__(
-        self, send: Send, common: list[tuple[bytes, bytes]], head: bool, metrics: Metrics
+        self, send: Send, common: list[tuple[bytes, bytes]], head: bool, metrics: RequestMetrics
     ) -> None:
         self._send = send
         self._metrics = metrics

@@ -7,7 +7,7 @@ import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import TypeVar
 from urllib.parse import urljoin, urlsplit
 
 import msgspec
@@ -17,6 +17,7 @@ from node.config import text_files
 from node.errors import CodedError, DataCorrupt, HoldfastError, Unavailable, VaultUnavailable
 from node.limits import KIB, MAX_TRANSIT_REDIRECTS, TRANSIT_BACKOFF_S
 from node.model.encryption import VAULT_PREFIX
+from node.observe.metrics.identity import VaultMetrics
 from node.runtime.http import HttpResponse
 from node.runtime.ports import Clock, Cpu
 
@@ -28,10 +29,6 @@ T = TypeVar("T")
 # Vault's own pattern for key names, so no name leads to another path of its API.
 _NAME = re.compile(r"\w([\w.-]*\w)?", re.ASCII)
 _CIPHERTEXT = re.compile(r"vault:v(\d{1,9}):[A-Za-z0-9+/=]+", re.ASCII)
-
-
-class Observer(Protocol):
-    def vault_failed(self, reason: str) -> None: ...
 
 
 class Denied(VaultUnavailable):
@@ -113,7 +110,7 @@ class TransitClient:
         request: Callable[..., Awaitable[HttpResponse]],
         cpu: Cpu,
         clock: Clock,
-        observer: Observer,
+        observer: VaultMetrics,
     ) -> None:
         self._engine = address.rstrip("/")
         self._tokens = address[: address.index("/v1/", len("https://"))] + "/v1/auth/token"

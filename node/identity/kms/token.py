@@ -6,12 +6,12 @@ Only a node's main process runs this. Its workers read the same token file, so o
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Protocol
 
 from node.errors import VaultUnavailable
 from node.identity.kms.client import Denied, Lease, TokenRejected, TransitClient
 from node.limits import TRANSIT_BACKOFF_S, VAULT_TOKEN_CHECK_INTERVAL_S
 from node.observe.log import Log
+from node.observe.metrics.identity import VaultMetrics
 from node.runtime.ports import Clock
 
 MIN_VAULT_TOKEN_WARN_S = 600.0  # bounds on how long before its expiry a token is reported
@@ -21,14 +21,12 @@ _WARN_BELOW = 1 / 4
 _CHECKS_PER_LIFETIME = 6
 
 
-class Observer(Protocol):
-    def vault_state(self, *, unavailable: bool, expiring: bool, expiry_s: float) -> None: ...
-
-
 class TokenRenewer:
     """Checks and renews the Vault token. `notice` is the warning for `holdfast status` and the console, or empty."""
 
-    def __init__(self, client: TransitClient, clock: Clock, observer: Observer, log: Log) -> None:
+    def __init__(
+        self, client: TransitClient, clock: Clock, observer: VaultMetrics, log: Log
+    ) -> None:
         self.notice = ""
         self._client = client
         self._clock = clock
