@@ -22,10 +22,10 @@ from node import limits
 from node.admin_api import session
 from node.admin_api.errors import LoginRefused, NotLoggedIn, TooManyAttempts
 from node.admin_api.models import Credentials
-from node.admin_api.ports import AuthorizedDirectory
 from node.admin_api.services import Services, deadline_of
 from node.errors import CodedError, HoldfastError
 from node.http.proxies import sender
+from node.iam_api.local_client import AuthorizedDirectory
 from node.identity.callers import Caller, Credential
 from node.observe import audit
 

@@ -1,15 +1,15 @@
 """Interfaces through which the admin API and the console use the node. `node.app` supplies the implementations.
 
-Objects and users are reachable only through `S3Client` and `Authorizer`, which authorize every call, so a handler
-cannot skip authorization. Status pages are built from cached reports, so an offline node does not slow them down.
+Objects and users are reachable only through `LocalS3Client` and `LocalIamClient`, which authorize every call, so a
+handler cannot skip authorization. Status pages use cached reports, so an offline node does not slow them down.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Protocol
+from collections.abc import Callable, Sequence
+from typing import Protocol
 
-from iam.model import AccessKey, Account, Directory, MasterKey
+from iam.model import Account, Directory, MasterKey
 from iam.sigv4 import RequestParts
 from node.admin_api.models import (
     Alerts,
@@ -38,82 +38,9 @@ from node.admin_api.models import (
 from node.http.asgi import Scope
 from node.identity.callers import Authenticated, Caller, Credential
 from node.identity.key_usage import KeyUsageTracker
-from node.identity.openid_login import CodeFlow
 from node.model.buckets import BucketInfo, BucketUsage
 
-
 # ---- authorization ----------------------------------------------------------------------------------
-class AuthorizedDirectory(Protocol):
-    """Access to the identities of an account, for a caller who has been authorized for `action`."""
-
-    action: str
-    now_s: float
-    root_key: str  # the root user's access key, which no other user may have
-
-    @property
-    def directory(self) -> Directory: ...
-
-    def may(self, action: str, **given: str) -> bool:
-        """Returns whether the caller is also allowed another action."""
-        ...
-
-    def new_key(self, access_key: str, secret: str) -> AccessKey:
-        """Returns an unused access key. Empty arguments are replaced by random values."""
-        ...
-
-    async def change(self, modify: Callable[[Directory], Directory]) -> Directory:
-        """Applies `modify` to the stored identities and returns the result."""
-        ...
-
-
-class Authorizer(Protocol):
-    """Authorizes callers exactly as the IAM API does. `scope` is the ASGI scope of the caller's request."""
-
-    @property
-    def logins(self) -> CodeFlow | None:
-        """The OpenID Connect login flow, if providers are configured."""
-        ...
-
-    def may(self, scope: Scope, caller: Caller, action: str) -> bool:
-        """Returns whether the caller is allowed a cluster-wide action."""
-        ...
-
-    async def identities(
-        self,
-        scope: Scope,
-        caller: Caller,
-        action: str | Callable[[Directory], str],
-        given: Mapping[str, str],
-        *,
-        deadline: float,
-    ) -> AuthorizedDirectory:
-        """Authorizes `action` on the entity that the IAM parameters in `given` name, or raises AuthError.
-
-        A callable `action` chooses the action from the current identities.
-        """
-        ...
-
-    async def perform(
-        self,
-        scope: Scope,
-        caller: Caller,
-        action: str,
-        given: Mapping[str, Any],
-        *,
-        deadline: float,
-    ) -> Mapping[str, Any]:
-        """Runs an IAM action with the parsed parameters in `given` and returns its response."""
-        ...
-
-    async def assume_role(
-        self, scope: Scope, token: str, role: str, session: str, *, deadline: float
-    ) -> tuple[Credential, str]:
-        """Assumes a role of the default account with an OpenID Connect token. Returns credentials and session
-        token.
-
-        Raises AuthError or ClientError if the trust policy denies it.
-        """
-        ...
 
 
 # ---- authentication and cluster-wide settings -------------------------------------------------------

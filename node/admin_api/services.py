@@ -8,12 +8,13 @@ from typing import Any
 
 from fastapi import Request
 
-from node.admin_api.ports import Authorizer, BucketAdmin, ClusterView, Identity, Migrations
+from node.admin_api.ports import BucketAdmin, ClusterView, Identity, Migrations
 from node.admin_api.revoked_sessions import RevokedSessions
-from node.admin_api.s3_port import S3Client
 from node.admin_api.session import LoginThrottle
 from node.config.settings import Settings
+from node.iam_api.local_client import LocalIamClient
 from node.runtime.ports import Clock, Rng
+from node.s3.local_client import LocalS3Client
 
 DEADLINE = "holdfast.deadline"  # ASGI scope key, set by the console's middleware
 
@@ -22,8 +23,8 @@ DEADLINE = "holdfast.deadline"  # ASGI scope key, set by the console's middlewar
 class Services:
     get_store: Callable[[], BucketAdmin]  # the getters raise Unavailable until the node is ready
     get_identity: Callable[[], Identity]
-    data: S3Client
-    authorizer: Authorizer
+    data: LocalS3Client
+    authorizer: LocalIamClient
     revoked_sessions: RevokedSessions
     view: ClusterView
     get_migrations: Callable[[], Migrations]

@@ -15,10 +15,9 @@ from starlette.exceptions import HTTPException
 from iam.errors import IamError
 from node.admin_api.access import AccessControl
 from node.admin_api.errors import ErrorInfo, NotLoggedIn, translate
-from node.admin_api.ports import Authorizer, BucketAdmin, ClusterView, Identity, Migrations
+from node.admin_api.ports import BucketAdmin, ClusterView, Identity, Migrations
 from node.admin_api.revoked_sessions import RevokedSessions
 from node.admin_api.routes import router as api
-from node.admin_api.s3_port import S3Client
 from node.admin_api.services import Services
 from node.config.settings import Settings
 from node.console.json_api import json_router
@@ -30,9 +29,11 @@ from node.console.s3_operations import add_operations
 from node.errors import HoldfastError
 from node.guard.guard import Guard
 from node.http.asgi import Receive, Scope, Send
+from node.iam_api.local_client import LocalIamClient
 from node.identity.ports import Documents
 from node.observe.metrics.requests import RequestMetrics
 from node.runtime.ports import Clock, Rng
+from node.s3.local_client import LocalS3Client
 
 PAGES: tuple[PageModule, ...] = (
     bucket_pages,
@@ -62,8 +63,8 @@ class ConsoleApp(FastAPI):
 def create_console(
     store: Callable[[], BucketAdmin],
     identity: Callable[[], Identity],
-    data: S3Client,
-    authorizer: Authorizer,
+    data: LocalS3Client,
+    authorizer: LocalIamClient,
     documents: Callable[[], Documents],
     view: ClusterView,
     migrations: Callable[[], Migrations],

@@ -11,10 +11,11 @@ import msgspec
 
 from iam.errors import AuthError
 from iam.model import AccessKey, Directory
-from node.admin_api import ports
-from node.admin_api.ports import Authorizer, BucketAdmin, ClusterView
+from node.admin_api.ports import BucketAdmin, ClusterView
 from node.errors import CodedError
 from node.http.asgi import Scope
+from node.iam_api import local_client
+from node.iam_api.local_client import LocalIamClient
 from node.identity.callers import Caller
 from node.minio_admin.rolling_restart import RollingRestart
 from node.runtime.ports import Clock
@@ -33,7 +34,7 @@ def invalid_argument(message: str) -> Refused:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Services:
     get_store: Callable[[], BucketAdmin]  # raises Unavailable until the node is ready
-    authorizer: Authorizer
+    authorizer: LocalIamClient
     view: ClusterView
     restarts: RollingRestart
     clock: Clock
@@ -47,7 +48,7 @@ class Services:
 class AuthorizedDirectory:
     """The identities, available once one action has been authorized. Further actions are checked with `need`."""
 
-    def __init__(self, allowed: ports.AuthorizedDirectory) -> None:
+    def __init__(self, allowed: local_client.AuthorizedDirectory) -> None:
         self._allowed = allowed
         self.directory: Directory = allowed.directory
         self.now_s = allowed.now_s

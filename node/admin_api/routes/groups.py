@@ -12,8 +12,8 @@ from iam.model import Group as StoredGroup
 from iam.model import Role as StoredRole
 from node.admin_api import models
 from node.admin_api.access import AccessControl
-from node.admin_api.ports import AuthorizedDirectory
 from node.admin_api.routes.identities import inline_names, page
+from node.iam_api.local_client import AuthorizedDirectory
 
 
 # ---- conversion to JSON models ----------------------------------------------------------------------

@@ -19,8 +19,8 @@ from iam.model import User as StoredUser
 from node import limits
 from node.admin_api import models
 from node.admin_api.access import AccessControl
-from node.admin_api.ports import AuthorizedDirectory
 from node.admin_api.services import Services, deadline_of
+from node.iam_api.local_client import AuthorizedDirectory
 from node.identity import archive_import
 
 

@@ -10,12 +10,12 @@ from fastapi.responses import Response
 
 from iam.errors import NoSuchGroup, NoSuchPolicy, NoSuchRole, NoSuchUser
 from iam.model import Holder, canonical_id
-from node.admin_api.ports import AuthorizedDirectory
 from node.admin_api.routes.groups import group_of, role_of
 from node.admin_api.routes.identities import keys_of, policies_of, policy_of, user_of, users_of
 from node.admin_api.services import deadline_of
 from node.console.pages.openid import add_openid_pages
 from node.console.pages.rendering import MenuEntry, PageRouter, Pages
+from node.iam_api.local_client import AuthorizedDirectory
 
 NAVIGATION = (
     MenuEntry(group="Identity", title="Users", path="/users", icon="users", action="iam:ListUsers"),
