@@ -23,8 +23,8 @@ from node.limits import (
 )
 from node.s3.authorization.principals import PrincipalIdBackfill
 
-LIFECYCLE_INTERVAL_S = 3.0
-INVENTORY_INTERVAL_S = 3.0
+LIFECYCLE_RUN_INTERVAL_S = 3.0
+INVENTORY_RUN_INTERVAL_S = 3.0
 RESYNC_INTERVAL_S = 3.0
 MIGRATION_INTERVAL_S = 1.0
 PAUSE_REFRESH_S = 30.0  # between reads of the repair pause switch
@@ -119,9 +119,9 @@ def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[J
         ),
         # bucket features
         Job("usage", USAGE_REFRESH_S, usage),
-        job("lifecycle", LIFECYCLE_INTERVAL_S, engine.lifecycle.run_once, once_serving()),
-        job("cold", LIFECYCLE_INTERVAL_S, engine.cold.run_once, once_serving()),
-        job("inventory", INVENTORY_INTERVAL_S, engine.inventories.run_once, once_serving()),
+        job("lifecycle", LIFECYCLE_RUN_INTERVAL_S, engine.lifecycle.run_once, once_serving()),
+        job("cold", LIFECYCLE_RUN_INTERVAL_S, engine.cold.run_once, once_serving()),
+        job("inventory", INVENTORY_RUN_INTERVAL_S, engine.inventories.run_once, once_serving()),
         job(
             "events",
             EVENTS_INTERVAL_S,
