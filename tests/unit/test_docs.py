@@ -89,7 +89,7 @@ def test_the_packages_are_those_of_the_import_rules() -> None:
     rules = tomllib.loads(documents.read("pyproject.toml"))["tool"]["importlinter"]["contracts"]
     (layers,) = (rule["layers"] for rule in rules if rule["type"] == "layers")
     found = [name for layer in layers for name in layer.split(" | ")]
-    rows = cells_of("docs/ARCHITECTURE.md", "| package | what is in it |")
+    rows = cells_of("docs/ARCHITECTURE.md", "| package | contents |")
     assert [row[0] for row in rows] == [f"`node/{name}`" for name in found]
 
 
