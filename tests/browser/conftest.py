@@ -1,89 +1,76 @@
-"""One cluster and one browser for all tests of the console as people use it.
+"""Fixtures for testing the console in a browser.
 
-`console` is an administrator's page; `visit` opens more, as another user, on a narrow screen, in the dark. Tests leave
-the cluster as they found it, but for buckets and users with names of their own. Both end with this folder's tests:
-others want the processor, and a thread without the browser's event loop.
+`console` is a page on which the root is logged in; `visit` opens more pages. The tests share one node, so each uses
+bucket and user names of its own. The node and the browser stop after this folder's tests, because Playwright's event
+loop occupies the thread that other tests need for theirs.
 """
 
 from __future__ import annotations
 
 import json
-import shutil
 import socket
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
-from urllib.request import urlopen
 
 import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from tests.cluster.dev_cluster import DevCluster
-from tests.servers.process import aws_client
+from tests.servers import chromium
+from tests.servers.process import aws_client, request, until
 
-PATIENCE_MS = 30_000  # two cores run the cluster, the browser and other tests
+TIMEOUT_MS = 30_000  # the cluster, the browser and other tests share two cores
+TEST_TIMEOUT_S = 300  # includes the start of the cluster
 RULES = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"]
-OPTIONS = ["--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"]
 
 Visit = Callable[..., Page]
-START_S = 300  # of a test with the start of the cluster, where much else runs
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if item.path.parent == Path(__file__).parent:
-            item.add_marker(pytest.mark.timeout(START_S))
+            item.add_marker(pytest.mark.timeout(TEST_TIMEOUT_S))
 
 
 @pytest.fixture(scope="package")
 def world() -> Iterator[DevCluster]:
-    """Four nodes with a drive each; people ask the first one."""
-    # Settings forms need a webhook and a replication target to name. Their port is held, and accepts nothing.
-    closed = socket.socket()
-    closed.bind(("127.0.0.1", 0))
-    address = f"127.0.0.1:{closed.getsockname()[1]}"
-    found = DevCluster(
-        nodes=4,
-        drives=1,
-        HOLDFAST_WEBSITE_DOMAIN="sites.test",
-        HOLDFAST_WEBHOOKS=f"audit=http://{address}/events",
-        HOLDFAST_REPLICATION_TARGETS=f"backup=http://backup-key:backup-secret@{address}",
-    )
-    try:
-        found.up()
-        found.until(lambda: answers(found.members[0].console), "the console")
-        yield found
-    finally:
-        found.down()
-        closed.close()
+    """One node with four drives. test_cluster.py overrides it with four nodes."""
+    # The settings forms need a webhook and a replication target. Their port is bound but refuses connections.
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{closed.getsockname()[1]}"
+        with DevCluster(
+            nodes=1,
+            drives=4,
+            HOLDFAST_WEBSITE_DOMAIN="sites.test",
+            HOLDFAST_WEBHOOKS=f"audit=http://{address}/events",
+            HOLDFAST_REPLICATION_TARGETS=f"backup=http://backup-key:backup-secret@{address}",
+        ) as cluster:
+            wait_for_console(cluster)
+            yield cluster
 
 
-def answers(console: str) -> bool:
-    """It loads its pages when somebody first asks for one."""
-    try:
-        with urlopen(f"{console}/login", timeout=60) as answer:
-            return bool(answer.status == 200)
-    except OSError:
-        return False
+def wait_for_console(world: DevCluster) -> None:
+    """Waits for the first node's console, which is loaded on its first request."""
+    login = f"{world.members[0].console}/login"
+    until("the console", lambda: request("GET", login).status == 200)
 
 
 @pytest.fixture(scope="package")
 def browser() -> Iterator[Browser]:
-    program = shutil.which("chromium")
-    if program is None:
-        pytest.skip("chromium is not there: make test-setup gets it on Debian")
+    program = chromium.program()
     with sync_playwright() as playwright:
-        found = playwright.chromium.launch(executable_path=program, args=OPTIONS)
-        expect.set_options(timeout=PATIENCE_MS)
+        found = playwright.chromium.launch(executable_path=program, args=chromium.OPTIONS)
+        expect.set_options(timeout=TIMEOUT_MS)
         yield found
         found.close()
 
 
 @pytest.fixture
 def visit(world: DevCluster, browser: Browser) -> Iterator[Visit]:
-    """visit("/buckets", user=(access key, secret), width=360, dark=True, node=2): a page of its own session."""
+    """Returns a function that logs in at a path, in a new browser context. Script errors fail the test."""
     pages: list[Page] = []
     problems: list[str] = []
 
@@ -92,16 +79,15 @@ def visit(world: DevCluster, browser: Browser) -> Iterator[Visit]:
         *,
         user: tuple[str, str] = (world.credentials.user, world.credentials.password),
         width: int = 1280,
-        dark: bool = False,
-        node: int = 1,
+        dark_mode: bool = False,
     ) -> Page:
         context = browser.new_context(
-            base_url=world.members[node - 1].console,
+            base_url=world.members[0].console,
             viewport={"width": width, "height": 800},
-            color_scheme="dark" if dark else "light",
+            color_scheme="dark" if dark_mode else "light",
             accept_downloads=True,
         )
-        context.set_default_timeout(PATIENCE_MS)
+        context.set_default_timeout(TIMEOUT_MS)
         page = context.new_page()
         page.on("pageerror", lambda error: problems.append(str(error)))
         page.goto(path)
@@ -125,7 +111,6 @@ def console(visit: Visit) -> Page:
 
 @pytest.fixture
 def s3(world: DevCluster) -> Any:
-    """boto3, to prepare what a test needs, and to see what came of it."""
     return world.client()
 
 
@@ -150,22 +135,16 @@ def new_user(iam: Any, name: str, *statements: dict[str, Any]) -> tuple[str, str
     return key["AccessKeyId"], key["SecretAccessKey"]
 
 
-@contextmanager
-def dark(world: DevCluster, node: int) -> Iterator[None]:
-    """A node without power, until this ends."""
-    world.kill(node)
-    try:
-        yield
-    finally:
-        world.start(node)
-        world.wait_ready(node)
-        world.wait_redundant()
-
-
 def check_access(page: Page) -> None:
-    """WCAG 2.2 AA as far as axe can tell, and nothing out of reach at the page's width."""
-    found = Axe().run(page, options={"runOnly": RULES}).response["violations"]
-    told = [(each["id"], [node["html"][:200] for node in each["nodes"][:5]]) for each in found]
-    assert told == [], page.url
-    beyond = page.evaluate("document.documentElement.scrollWidth - innerWidth")
-    assert beyond <= 0, f"{page.url} is {beyond} px too wide"
+    """Checks WCAG 2.2 AA with axe, and that the page is no wider than the window."""
+    found = (
+        Axe()
+        .run(page, options={"runOnly": RULES, "resultTypes": ["violations"]})
+        .response["violations"]
+    )
+    violations = [
+        (each["id"], [node["html"][:200] for node in each["nodes"][:5]]) for each in found
+    ]
+    assert violations == [], page.url
+    overflow = page.evaluate("document.documentElement.scrollWidth - innerWidth")
+    assert overflow <= 0, f"{page.url} is {overflow} px too wide"

@@ -1,4 +1,4 @@
-"""Buckets and their settings, as people change them in a browser."""
+"""Creating, configuring and deleting buckets in the console."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.cluster.dev_cluster import DevCluster
 from tests.servers.process import request
 
 
-def test_a_bucket_is_made_and_deleted_by_its_name(console: Page, s3: Any) -> None:
+def test_bucket_is_created_and_deleted_with_confirmation(console: Page, s3: Any) -> None:
     console.goto("/buckets")
     console.get_by_role("button", name="Create bucket").click()
     dialog = console.get_by_role("dialog")
@@ -28,7 +28,7 @@ def test_a_bucket_is_made_and_deleted_by_its_name(console: Page, s3: Any) -> Non
     lock = s3.get_object_lock_configuration(Bucket="made-in-the-console")
     assert lock["ObjectLockConfiguration"]["ObjectLockEnabled"] == "Enabled"
     assert s3.get_bucket_versioning(Bucket="made-in-the-console")["Status"] == "Enabled"
-    hold_and_let_go(console, "made-in-the-console", s3)
+    set_and_clear_legal_hold(console, "made-in-the-console", s3)
     console.goto("/buckets/made-in-the-console")
     console.get_by_role("link", name="Settings").click()
     expect(console.get_by_label("Size limit (GiB)")).to_have_value("1.5")
@@ -41,18 +41,17 @@ def test_a_bucket_is_made_and_deleted_by_its_name(console: Page, s3: Any) -> Non
     assert "made-in-the-console" not in [each["Name"] for each in s3.list_buckets()["Buckets"]]
 
 
-def hold_and_let_go(console: Page, bucket: str, s3: Any) -> None:
-    """An object that nobody can delete while it is held."""
-    version = s3.put_object(Bucket=bucket, Key="deed.txt", Body=b"ours")["VersionId"]
-    console.goto(f"/buckets/{bucket}?open=deed.txt")
+def set_and_clear_legal_hold(console: Page, bucket: str, s3: Any) -> None:
+    version = s3.put_object(Bucket=bucket, Key="contract.txt", Body=b"ours")["VersionId"]
+    console.goto(f"/buckets/{bucket}?open=contract.txt")
     for status in ("ON", "OFF"):
         console.get_by_text("Retention and legal hold", exact=True).click()
         console.get_by_label("Legal hold").set_checked(status == "ON")
         console.get_by_role("dialog").get_by_role("button", name="Save").click()
         expect(console.get_by_role("button", name="Save")).to_have_count(0)
-        found = s3.get_object_legal_hold(Bucket=bucket, Key="deed.txt")
+        found = s3.get_object_legal_hold(Bucket=bucket, Key="contract.txt")
         assert found["LegalHold"]["Status"] == status
-    s3.delete_object(Bucket=bucket, Key="deed.txt", VersionId=version)
+    s3.delete_object(Bucket=bucket, Key="contract.txt", VersionId=version)
 
 
 @pytest.fixture
@@ -62,7 +61,7 @@ def bucket(s3: Any) -> Any:
     s3.delete_bucket(Bucket="settings")
 
 
-def test_settings_are_forms_and_documents(console: Page, bucket: str, s3: Any) -> None:
+def test_lifecycle_is_edited_as_form_and_as_xml(console: Page, bucket: str, s3: Any) -> None:
     console.goto(f"/buckets/{bucket}/settings?view=lifecycle")
     console.get_by_role("button", name="Add a rule").click()
     console.get_by_label("Prefix").fill("logs/")
@@ -89,7 +88,7 @@ def test_settings_are_forms_and_documents(console: Page, bucket: str, s3: Any) -
     assert rule["Filter"] == {"Tag": {"Key": "kind", "Value": "raw"}}
 
 
-# By its page and title: what is filled in, how S3 is asked for it, and what that answers then.
+# Each row has a form's view and title, the values to enter, boto3's get_ method and its expected response.
 FORMS = [
     ("", "Versioning", {"Bucket Versioning": "Enabled"}, "bucket_versioning", {"Status": "Enabled"}),
     ("", "Tags", {"Key": "größe", "Value": "<b> & more"}, "bucket_tagging",
@@ -111,7 +110,7 @@ FORMS = [
 ]  # fmt: skip
 
 
-def test_what_a_form_says_is_what_s3_has(console: Page, bucket: str, s3: Any) -> None:
+def test_saved_forms_match_the_s3_api(console: Page, bucket: str, s3: Any) -> None:
     for view, title, fields, name, expected in FORMS:
         console.goto(f"/buckets/{bucket}/settings?view={view}")
         form = console.get_by_role("region", name=title, exact=True)
@@ -132,7 +131,7 @@ def test_what_a_form_says_is_what_s3_has(console: Page, bucket: str, s3: Any) ->
         assert answer == expected, title
 
 
-def test_access_is_given_to_everybody_and_taken_back(console: Page, bucket: str, s3: Any) -> None:
+def test_public_read_policy_is_added_and_removed(console: Page, bucket: str, s3: Any) -> None:
     console.goto(f"/buckets/{bucket}/settings?view=access")
     policy = console.get_by_role("region", name="Bucket policy")
     policy.get_by_label("Template").select_option("Public read")
@@ -205,10 +204,9 @@ def test_a_user_who_is_limited_to_a_prefix_is_asked_for_the_folder(
     s3.delete_object(Bucket=bucket, Key="home/ida/a.txt")
 
 
-def test_who_may_use_one_bucket_sees_that_one(
+def test_user_with_one_bucket_gets_only_bucket_pages(
     visit: Visit, bucket: str, s3: Any, iam: Any, world: DevCluster
 ) -> None:
-    """No menu of what is not for him, and no page of errors."""
     s3.put_object(Bucket=bucket, Key="a.txt", Body=b"a")
     arn = f"arn:aws:s3:::{bucket}"
     actions = ["s3:ListBucket", "s3:GetObject"]

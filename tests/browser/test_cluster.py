@@ -1,22 +1,42 @@
-"""The cluster as an operator sees it in a browser, with a node without power, too."""
+"""The console's cluster pages on four nodes, including with a node offline."""
 
 from __future__ import annotations
 
 import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.browser.conftest import Visit, check_access, dark
+from tests.browser.conftest import Visit, check_access, wait_for_console
 from tests.cluster.dev_cluster import DevCluster
 
 PAGES = ("/cluster", "/alerts", "/load", "/logs", "/logs?view=requests", "/migrations", "/locks")
 
 
+@pytest.fixture(scope="module")
+def world() -> Iterator[DevCluster]:
+    with DevCluster(nodes=4, drives=1) as cluster:
+        wait_for_console(cluster)
+        yield cluster
+
+
+@contextmanager
+def offline(world: DevCluster, node: int) -> Iterator[None]:
+    world.kill(node)
+    try:
+        yield
+    finally:
+        world.start(node)
+        world.wait_ready(node)
+        world.wait_redundant()
+
+
 @pytest.mark.parametrize(("width", "pages"), [(360, PAGES), (1280, PAGES[:3])])
-def test_every_page_is_for_everybody(visit: Visit, width: int, pages: tuple[str, ...]) -> None:
-    page = visit("/cluster", width=width, dark=width == 360)
+def test_pages_are_accessible(visit: Visit, width: int, pages: tuple[str, ...]) -> None:
+    page = visit("/cluster", width=width, dark_mode=width == 360)
     for path in pages:
         page.goto(path)
         if path == "/load":
@@ -24,7 +44,7 @@ def test_every_page_is_for_everybody(visit: Visit, width: int, pages: tuple[str,
         check_access(page)
 
 
-def test_requests_are_seen_as_they_come_and_as_charts(console: Page, s3: Any) -> None:
+def test_requests_appear_in_live_log_and_charts(console: Page, s3: Any) -> None:
     console.goto("/logs?view=requests")
     s3.create_bucket(Bucket="seen-at-once")
     row = console.get_by_role("row").filter(has_text="seen-at-once").filter(has_text="CreateBucket")
@@ -37,11 +57,11 @@ def test_requests_are_seen_as_they_come_and_as_charts(console: Page, s3: Any) ->
     expect(console.get_by_role("figure").first).to_contain_text("Requests per second")
 
 
-def test_a_dark_node_costs_nothing_and_is_named(console: Page, world: DevCluster) -> None:
+def test_pages_load_and_name_an_offline_node(console: Page, world: DevCluster) -> None:
     console.goto("/cluster")
     expect(console.get_by_role("heading", level=1)).to_contain_text("Healthy")
     name = world.members[3].environment["HOLDFAST_NODE"]
-    with dark(world, 4):
+    with offline(world, 4):
         node = console.get_by_role("region", name=f"Node {name}")
         expect(node).to_contain_text("offline")
         expect(console.get_by_role("region", name="Health")).to_contain_text(
@@ -58,6 +78,22 @@ def test_a_dark_node_costs_nothing_and_is_named(console: Page, world: DevCluster
         expect(console.get_by_text("Unreachable:")).to_contain_text(name)
     console.goto("/cluster")
     expect(console.get_by_role("region", name=f"Node {name}")).to_contain_text("ms round trip")
+
+
+def test_objects_can_be_used_while_a_node_is_offline(
+    console: Page, s3: Any, world: DevCluster
+) -> None:
+    s3.create_bucket(Bucket="degraded")
+    s3.put_bucket_versioning(Bucket="degraded", VersioningConfiguration={"Status": "Enabled"})
+    s3.put_object(Bucket="degraded", Key="a.txt", Body=b"a")
+    with offline(world, 4):
+        console.goto("/buckets/degraded")
+        expect(console.get_by_role("link", name="a.txt", exact=True)).to_be_visible()
+        with console.expect_file_chooser() as chooser:
+            console.get_by_role("button", name="Upload", exact=True).click()
+        chooser.value.set_files({"name": "b.txt", "mimeType": "text/plain", "buffer": b"b"})
+        console.get_by_role("link", name="b.txt", exact=True).click()
+        expect(console.get_by_label("Preview of b.txt")).to_have_text("b")
 
 
 def test_a_drive_that_lost_its_catalog_is_rebuilt_by_its_button(
@@ -79,11 +115,11 @@ def test_a_drive_that_lost_its_catalog_is_rebuilt_by_its_button(
     expect(node.get_by_text("corrupt")).to_have_count(0, timeout=60_000)
 
 
-def test_repair_is_paused_and_goes_on(console: Page) -> None:
+def test_repair_is_paused_and_resumed(console: Page) -> None:
     console.goto("/cluster")
     console.get_by_role("button", name="Pause repair").click()
     console.get_by_role("dialog").get_by_role("button", name="Pause repair").click()
-    go_on = console.get_by_role("button", name="Resume repair")
-    expect(go_on).to_be_visible()
-    go_on.click()
+    resume = console.get_by_role("button", name="Resume repair")
+    expect(resume).to_be_visible()
+    resume.click()
     expect(console.get_by_role("button", name="Pause repair")).to_be_visible()

@@ -1,4 +1,4 @@
-"""Users, groups, policies and roles, as an administrator sees to them in a browser."""
+"""Managing users, groups, policies and roles in the console."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def test_a_policy_is_written_with_completion_and_checked(console: Page, iam: Any
     text = '{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObjekt", "Resource": "*"}]}'
     document.fill(text)
     expect(console.get_by_text("did you mean s3:GetObject?")).to_be_visible()
-    place = text.index("Objekt") + 2  # behind s3:GetOb
+    place = text.index("Objekt") + 2  # after s3:GetOb
     document.evaluate("(field, at) => field.setSelectionRange(at, at)", place)
     document.press("j")
     document.press("Backspace")
@@ -135,7 +135,7 @@ def test_a_name_that_exists_is_refused(console: Page, iam: Any) -> None:
     assert "two/" in str(state()[0])
 
 
-def test_who_may_use_one_bucket_sees_that_one(visit: Visit, iam: Any, s3: Any) -> None:
+def test_user_sees_only_permitted_buckets(visit: Visit, iam: Any, s3: Any) -> None:
     s3.create_bucket(Bucket="hers")
     s3.create_bucket(Bucket="theirs")
     iam.create_user(UserName="maria")
@@ -208,9 +208,9 @@ def test_a_member_of_200_groups_logs_in_and_downloads(browser: Browser) -> None:
         expect(page.get_by_text("shared text")).to_be_visible()
 
 
-def test_every_page_is_for_everybody(visit: Visit) -> None:
-    """On a small screen in the dark; the tests above look at others in the light."""
-    page = visit("/users", width=360, dark=True)
+def test_pages_are_accessible(visit: Visit) -> None:
+    """Checks a narrow screen in dark mode. The tests above check a wide one in light mode."""
+    page = visit("/users", width=360, dark_mode=True)
     for path in ("/users", "/groups", "/roles", "/policies", "/policies/edit", "/accounts"):
         page.goto(path)
         check_access(page)

@@ -1,4 +1,4 @@
-"""Actions on objects change only what the user asked for, and say why when they cannot."""
+"""Actions on objects change only what the user asked for, and explain their failures."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def bucket(s3: Any, request: pytest.FixtureRequest) -> str:
 
 
 def properties(s3: Any, bucket: str, key: str) -> dict[str, Any]:
-    """Returns everything that S3 says about the current version, except its id and its time."""
+    """Returns everything that S3 reports about the current version, except its id and its time."""
     found = s3.get_object(Bucket=bucket, Key=key, ChecksumMode="ENABLED")
     found["Body"] = found["Body"].read()
     found |= s3.get_object_tagging(Bucket=bucket, Key=key)

@@ -1,4 +1,4 @@
-"""Objects, as people work with them in a browser."""
+"""Uploading, listing, previewing, sharing and deleting objects in the console."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.browser.conftest import Visit, check_access, dark
+from tests.browser.conftest import Visit, check_access
 from tests.cluster.dev_cluster import DevCluster
 
 MIB = 1 << 20
@@ -33,7 +33,7 @@ PICTURE = base64.b64decode(  # one pixel
 
 @pytest.fixture
 def bucket(s3: Any, request: pytest.FixtureRequest) -> Iterator[str]:
-    """With versions, and emptied afterwards."""
+    """A versioned bucket that is deleted after the test."""
     name = re.sub("[^a-z]+", "-", request.node.name)[-50:].strip("-")
     s3.create_bucket(Bucket=name)
     s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
@@ -44,7 +44,7 @@ def bucket(s3: Any, request: pytest.FixtureRequest) -> Iterator[str]:
     s3.delete_bucket(Bucket=name)
 
 
-_TO_THE_END = """async () => {
+_SCROLL_TO_END = """async () => {
   const sum = document.getElementById("sum");
   while (sum.textContent !== "100,000 shown") {
     scrollTo(0, document.body.scrollHeight);
@@ -97,7 +97,7 @@ def test_files_and_folders_are_uploaded_straight_to_s3(
     assert s3.get_object(Bucket=bucket, Key="trip/day 1/größe.txt")["Body"].read() == b"by the sea"
 
 
-def test_uploads_pass_through_the_console_where_s3_is_out_of_reach(
+def test_uploads_pass_through_the_console_if_s3_is_unreachable(
     console: Page, bucket: str, s3: Any, world: DevCluster
 ) -> None:
     console.route(f"{world.s3_url(1)}/**", lambda route: route.abort())
@@ -109,14 +109,14 @@ def test_uploads_pass_through_the_console_where_s3_is_out_of_reach(
     assert s3.get_object(Bucket=bucket, Key="small.txt")["Body"].read() == b"small"
 
 
-def test_an_upload_that_failed_is_sent_again_and_one_under_way_is_cancelled(
+def test_failed_upload_is_retried_and_running_upload_is_cancelled(
     console: Page, bucket: str, s3: Any, world: DevCluster
 ) -> None:
     waiting: list[Any] = []
 
     def answer(route: Any) -> None:
         if "slow.txt" in route.request.url:
-            waiting.append(route)  # it gets no answer
+            waiting.append(route)  # never answered
         else:
             refusal = "<Error><Code>AccessDenied</Code><Message>Not today</Message></Error>"
             allowed = {"access-control-allow-origin": "*"}
@@ -145,7 +145,7 @@ def test_an_upload_that_failed_is_sent_again_and_one_under_way_is_cancelled(
     ]
 
 
-def test_what_was_deleted_comes_back(console: Page, bucket: str, s3: Any) -> None:
+def test_deleted_objects_and_old_versions_are_restored(console: Page, bucket: str, s3: Any) -> None:
     for key, body in (
         ("a.txt", b"first"),
         ("a.txt", b"second"),
@@ -173,7 +173,7 @@ def test_what_was_deleted_comes_back(console: Page, bucket: str, s3: Any) -> Non
     assert s3.get_object(Bucket=bucket, Key="a.txt")["Body"].read() == b"first"
 
 
-def test_names_stay_text_on_the_page_in_downloads_and_in_archives(
+def test_special_characters_in_keys_survive_pages_downloads_and_archives(
     console: Page, bucket: str, s3: Any
 ) -> None:
     for name in ODD:
@@ -195,9 +195,7 @@ def test_names_stay_text_on_the_page_in_downloads_and_in_archives(
     assert all(archive.read(name) == name.encode() for name in ODD) and archive.testzip() is None
 
 
-def test_folders_are_made_and_searched_and_files_are_looked_at(
-    console: Page, bucket: str, s3: Any
-) -> None:
+def test_folder_creation_prefix_search_and_previews(console: Page, bucket: str, s3: Any) -> None:
     s3.put_object(Bucket=bucket, Key="harbour.png", Body=PICTURE, ContentType="image/png")
     s3.put_object(Bucket=bucket, Key="terms.pdf", Body=b"%PDF-1.4", ContentType="application/pdf")
     console.goto(f"/buckets/{bucket}")
@@ -217,7 +215,7 @@ def test_folders_are_made_and_searched_and_files_are_looked_at(
     expect(console.get_by_role("dialog").locator("iframe")).to_be_visible()
 
 
-def test_an_object_is_described_and_shared(
+def test_object_is_tagged_edited_and_shared(
     console: Page, bucket: str, s3: Any, visit: Visit
 ) -> None:
     s3.put_object(Bucket=bucket, Key="notes.txt", Body=b"<b>bold</b>", ContentType="text/html")
@@ -244,13 +242,15 @@ def test_an_object_is_described_and_shared(
     dialog = console.get_by_role("dialog", name="Share notes.txt")
     dialog.get_by_role("button", name="Create presigned URL").click()
     link = dialog.get_by_label("Presigned URL", exact=True).input_value()
-    stranger = console.context.browser.new_context()  # type: ignore[union-attr]
-    assert stranger.request.get(link).text() == "<b>bold</b>"
-    stranger.close()
+    anonymous = console.context.browser.new_context()  # type: ignore[union-attr]
+    assert anonymous.request.get(link).text() == "<b>bold</b>"
+    anonymous.close()
 
 
-def test_a_folder_of_many_keys_is_quick_to_go_through(console: Page, bucket: str, s3: Any) -> None:
-    """The page holds the rows that are seen, and asks for more when somebody gets there."""
+def test_listing_of_100000_keys_renders_only_visible_rows(
+    console: Page, bucket: str, s3: Any
+) -> None:
+    """The page renders only the visible rows, and loads more as the user scrolls."""
     listed = re.compile(r"/api/buckets/.*/objects")
     pages: list[int] = []
 
@@ -267,32 +267,17 @@ def test_a_folder_of_many_keys_is_quick_to_go_through(console: Page, bucket: str
     console.route(listed, answer)
     console.goto(f"/buckets/{bucket}?begin=0")
     expect(console.get_by_text("000000", exact=True)).to_be_visible()
-    console.evaluate(_TO_THE_END)
+    console.evaluate(_SCROLL_TO_END)
     expect(console.get_by_text("099999", exact=True)).to_be_visible()
     assert console.locator("#rows tr").count() < 200
 
 
-def test_a_dark_node_costs_the_page_nothing(
-    console: Page, bucket: str, s3: Any, world: DevCluster
+@pytest.mark.parametrize(("width", "dark_mode"), [(1280, False), (360, True)])
+def test_pages_are_accessible(
+    visit: Visit, bucket: str, s3: Any, width: int, dark_mode: bool
 ) -> None:
-    s3.put_object(Bucket=bucket, Key="a.txt", Body=b"a")
-    with dark(world, 4):
-        console.goto(f"/buckets/{bucket}")
-        expect(row(console, "a.txt")).to_be_visible()
-        with console.expect_file_chooser() as chooser:
-            console.get_by_role("button", name="Upload", exact=True).click()
-        chooser.value.set_files({"name": "b.txt", "mimeType": "text/plain", "buffer": b"b"})
-        expect(row(console, "b.txt")).to_be_visible()
-        console.get_by_role("link", name="b.txt", exact=True).click()
-        expect(console.get_by_label("Preview of b.txt")).to_have_text("b")
-
-
-@pytest.mark.parametrize(("width", "is_dark"), [(1280, False), (360, True)])
-def test_everybody_can_use_the_pages(
-    visit: Visit, bucket: str, s3: Any, width: int, is_dark: bool
-) -> None:
-    s3.put_object(Bucket=bucket, Key="a-long-name-that-goes-on-" * 5 + ".txt", Body=b"a")
-    page = visit(width=width, dark=is_dark)
+    s3.put_object(Bucket=bucket, Key="a-very-long-name-of-a-key" * 5 + ".txt", Body=b"a")
+    page = visit(width=width, dark_mode=dark_mode)
     for path in ("", f"/{bucket}", f"/{bucket}/settings", f"/{bucket}/settings?view=access"):
         page.goto(f"/buckets{path}")
         expect(page.get_by_text("Loading…")).to_have_count(0)

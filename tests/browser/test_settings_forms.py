@@ -288,7 +288,7 @@ def test_a_setting_that_cannot_be_read_has_no_form(visit: Visit, api: Api, iam: 
             assert card.evaluate(_VISIBLE_VALUES) == []
 
 
-def test_what_a_form_cannot_show_opens_as_a_document(console: Page, api: Api) -> None:
+def test_setting_that_the_form_cannot_show_opens_as_xml(console: Page, api: Api) -> None:
     logs = {"TargetBucket": LOGS, "TargetPrefix": "a/", "TargetObjectKeyFormat": {"PartitionedPrefix": {}}}  # fmt: skip
     api.put("bucket_logging", {"BucketLoggingStatus": {"LoggingEnabled": logs}})
     card = card_of(console, "Access logs", "site")

@@ -1,11 +1,10 @@
-"""A page of a web shop, say, that uploads: by a form, then by `fetch` from its own origin to the one of S3."""
+"""A web page on another origin that uploads to S3, first with a form and then with `fetch`."""
 
 from __future__ import annotations
 
 import html
 import json
 import queue
-import shutil
 import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -13,9 +12,8 @@ from pathlib import Path
 from typing import Any, Self
 from urllib.parse import parse_qsl, urlsplit
 
-import pytest
-
 from tests.compat.tool import MIB
+from tests.servers import chromium
 
 BROWSER_S = 90.0
 
@@ -29,34 +27,34 @@ document.forms[0].submit();
 
 _FETCHES = """<!doctype html><meta charset="utf-8"><script>
 (async () => {{
-  const told = {{}};
+  const results = {{}};
   const put = await fetch({put}, {{method: "PUT", body: "by fetch", headers: {{"x-amz-meta-from": "a page"}}}});
-  told.put = [put.status, put.headers.get("etag")];
+  results.put = [put.status, put.headers.get("etag")];
   const got = await fetch({get});
-  told.get = [got.status, (await got.arrayBuffer()).byteLength];
-  told.refused = await fetch({refused}).then(() => "answered", (error) => error.name);
-  return told;
-}})().catch((error) => String(error)).then((told) => fetch("/told", {{method: "POST", body: JSON.stringify(told)}}));
+  results.get = [got.status, (await got.arrayBuffer()).byteLength];
+  results.refused = await fetch({refused}).then(() => "answered", (error) => error.name);
+  return results;
+}})().catch(String).then((results) => fetch("/results", {{method: "POST", body: JSON.stringify(results)}}));
 </script>"""
 
 
 class Site:
-    """Serves the form at `/`, and where the upload leads back to at `/uploaded`; hears what the second page saw."""
+    """Serves the form at `/` and the redirect target at `/uploaded`, and receives the second page's results."""
 
     def __init__(self) -> None:
         self.form = self.uploaded = ""
-        self.led_back = ""  # the path and query of the redirect
-        self.told: queue.Queue[Any] = queue.Queue()
+        self.redirect = ""  # the path and query of the redirect
+        self.results: queue.Queue[Any] = queue.Queue()
         site = self
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
                 if self.path.startswith("/uploaded?"):
-                    site.led_back = self.path
+                    site.redirect = self.path
                 self._answer(site.uploaded if self.path.startswith("/uploaded") else site.form)
 
             def do_POST(self) -> None:
-                site.told.put(json.loads(self.rfile.read(int(self.headers["content-length"]))))
+                site.results.put(json.loads(self.rfile.read(int(self.headers["content-length"]))))
                 self._answer("")
 
             def _answer(self, text: str) -> None:
@@ -91,16 +89,13 @@ class Site:
         )
 
     def fetch_afterwards(self, *, put: str, get: str, refused: str) -> None:
-        """Presigned URLs: what the page behind the upload does with them."""
+        """Sets the presigned URLs that the second page fetches."""
         urls = {"put": put, "get": get, "refused": refused}
         self.uploaded = _FETCHES.format(**{key: json.dumps(url) for key, url in urls.items()})
 
     def visit(self, profile: Path) -> Any:
-        """Opens `/` in a browser; what the second page told."""
-        program = shutil.which("chromium")
-        if program is None:
-            pytest.skip("chromium is not there: make test-setup gets it on Debian")
-        options = ("--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage")
+        """Opens `/` in a browser and returns the second page's results."""
+        program, options = chromium.program(), ("--headless", *chromium.OPTIONS)
         with open(profile.with_suffix(".log"), "w+b") as log:
             browser = subprocess.Popen(
                 [program, *options, f"--user-data-dir={profile}", "--remote-debugging-port=0", self.origin],
@@ -108,18 +103,18 @@ class Site:
                 stderr=log,
             )  # fmt: skip
             try:
-                return self.told.get(timeout=BROWSER_S)
+                return self.results.get(timeout=BROWSER_S)
             except queue.Empty:
                 log.seek(0)
-                said = log.read().decode(errors="replace")[-2000:]
-                raise AssertionError(f"the pages told nothing; the browser said: {said}") from None
+                output = log.read().decode(errors="replace")[-2000:]
+                raise AssertionError(f"the page sent no results; browser log: {output}") from None
             finally:
                 browser.terminate()
                 browser.wait(30)
 
 
-def browser_story(s3: Any, profile: Path) -> None:
-    """A form that leads back to its page, which goes on by `fetch` where the bucket lets its origin in."""
+def browser_scenario(s3: Any, profile: Path) -> None:
+    """Uploads with a form that redirects, then checks that `fetch` works only where CORS allows it."""
     ours, others = "of-the-page", "of-others"
     key, size = "in/ein Bild & mehr+größer.txt", 11 * MIB
     for bucket in (ours, others):
@@ -152,12 +147,12 @@ def browser_story(s3: Any, profile: Path) -> None:
             get=url("get_object", ours, key),
             refused=url("get_object", others, "k"),
         )
-        told = site.visit(profile)
-    assert isinstance(told, dict), told
+        results = site.visit(profile)
+    assert isinstance(results, dict), results
     fetched = s3.get_object(Bucket=ours, Key="by-fetch")
-    assert told == {"put": [200, fetched["ETag"]], "get": [200, size], "refused": "TypeError"}
+    assert results == {"put": [200, fetched["ETag"]], "get": [200, size], "refused": "TypeError"}
     assert (fetched["Body"].read(), fetched["Metadata"]) == (b"by fetch", {"from": "a page"})
     uploaded = s3.get_object(Bucket=ours, Key=key)
     assert uploaded["ContentType"] == "text/plain" and uploaded["Body"].read() == b"\7" * size
-    query = dict(parse_qsl(urlsplit(site.led_back).query))
+    query = dict(parse_qsl(urlsplit(site.redirect).query))
     assert query == {"bucket": ours, "key": key, "etag": uploaded["ETag"]}

@@ -1,4 +1,4 @@
-"""The Helm chart as Kubernetes would get it: rendered by Helm, for several sets of values."""
+"""Renders the Helm chart for several sets of values."""
 
 from __future__ import annotations
 
@@ -51,10 +51,10 @@ EVERYTHING = {
     "extraEnv": [{"name": "HOLDFAST_LOG_LEVEL", "value": "debug"}],
     "antiAffinity": "preferred",
 }
-SHAPES: dict[str, dict[str, Any]] = {
-    "as it comes": {},
+TOPOLOGIES: dict[str, dict[str, Any]] = {
+    "defaults": {},
     "everything": EVERYTHING,
-    "drives of the machines": {"pools": [LOCAL]},
+    "local drives": {"pools": [LOCAL]},
     "sites": {"pools": [SITES], **EVERYTHING},
     "two pools": {"pools": [LOCAL, {**LOCAL, "name": "second"}], "parity": 2},
 }
@@ -85,7 +85,7 @@ def of_kind(documents: list[Document], kind: str) -> list[Document]:
 
 
 def is_custom(document: Document) -> bool:
-    """Tells whether cert-manager or the Prometheus operator defines the document's kind."""
+    """Returns whether cert-manager or the Prometheus operator defines the document's kind."""
     return document["apiVersion"].startswith(("cert-manager.io/", "monitoring.coreos.com/"))
 
 
@@ -105,9 +105,9 @@ def validate_custom(documents: list[Document]) -> None:
     if not documents:
         return
     folder = from_npm("kubernetes-models", *_MODELS)
-    (folder / "judge.mjs").write_text(_VALIDATE)
+    (folder / "validate.mjs").write_text(_VALIDATE)
     done = subprocess.run(
-        ["node", "judge.mjs"],
+        ["node", "validate.mjs"],
         cwd=folder,
         input=json.dumps(documents),
         capture_output=True,

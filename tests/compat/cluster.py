@@ -1,4 +1,4 @@
-"""The clusters that clients are brought to."""
+"""Starts the clusters that the client tests use."""
 
 from __future__ import annotations
 
@@ -7,17 +7,14 @@ from contextlib import contextmanager
 
 from tests.cluster.dev_cluster import DevCluster
 
-ONE_NODE, HEALTHY, ONE_DARK = "one node", "healthy", "one node dark"
+ONE_NODE, HEALTHY, ONE_OFFLINE = "one node", "healthy", "one node offline"
 
 
 @contextmanager
 def cluster(state: str) -> Iterator[DevCluster]:
-    """HEALTHY and ONE_DARK are of four nodes. Clients ask the first one."""
+    """Runs a cluster in the given state. HEALTHY and ONE_OFFLINE have four nodes."""
     world = DevCluster(nodes=1, drives=4) if state == ONE_NODE else DevCluster(nodes=4, drives=2)
-    try:
-        world.up()
-        if state == ONE_DARK:
+    with world:
+        if state == ONE_OFFLINE:
             world.kill(4)
         yield world
-    finally:
-        world.down()

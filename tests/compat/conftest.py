@@ -1,4 +1,4 @@
-"""Clusters for all clients, and files for them to carry."""
+"""The cluster and the sample files that the client tests share."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.dev_cluster import DevCluster
-from tests.compat.cluster import HEALTHY, ONE_DARK, ONE_NODE, cluster
+from tests.compat.cluster import HEALTHY, ONE_NODE, ONE_OFFLINE, cluster
 from tests.compat.tool import MIB, content
 
 
@@ -17,7 +17,7 @@ from tests.compat.tool import MIB, content
     params=[
         ONE_NODE,
         pytest.param(HEALTHY, marks=pytest.mark.full),
-        pytest.param(ONE_DARK, marks=pytest.mark.full),
+        pytest.param(ONE_OFFLINE, marks=pytest.mark.full),
     ],
 )
 def world(request: pytest.FixtureRequest) -> Iterator[DevCluster]:

@@ -1,4 +1,4 @@
-"""Gets clients from their registries into var/tools; a test whose client cannot be got skips and says why."""
+"""Installs clients into var/tools on first use. A test is skipped if its client cannot be installed."""
 
 from __future__ import annotations
 
@@ -16,23 +16,23 @@ INSTALL_S = 400.0
 
 
 def _run(argv: list[str], directory: Path) -> None:
-    """Run one step of an installation, or skip the test with what it said."""
+    """Runs one installation step, and skips the test with its error if it fails."""
     try:
         subprocess.run(
             argv, cwd=directory, capture_output=True, text=True, timeout=INSTALL_S, check=True
         )
     except FileNotFoundError:
-        pytest.skip(f"{argv[0]} is not there")
+        pytest.skip(f"{argv[0]} is not installed")
     except subprocess.TimeoutExpired:
-        pytest.skip(f"{' '.join(argv)}: no end after {INSTALL_S:.0f} s")
+        pytest.skip(f"{' '.join(argv)}: timed out after {INSTALL_S:.0f} s")
     except subprocess.CalledProcessError as error:
-        said = (error.stderr or error.stdout).strip().splitlines() or ["no message"]
-        reason = next((line for line in said if "error" in line.lower()), said[-1])
+        output = (error.stderr or error.stdout).strip().splitlines() or ["no message"]
+        reason = next((line for line in output if "error" in line.lower()), output[-1])
         pytest.skip(f"{' '.join(argv)}: {reason}")
 
 
 def _fresh(name: str) -> tuple[Path, bool]:
-    """The directory of a client, and whether it is complete; a half installed one is removed."""
+    """Returns a client's directory and whether its installation is complete. Removes a partial one."""
     directory = TOOLS / name
     if (directory / "complete").exists():
         return directory, True
@@ -42,7 +42,7 @@ def _fresh(name: str) -> tuple[Path, bool]:
 
 
 def from_pypi(name: str, *requirements: str, bare: str = "") -> Path:
-    """The `bin` of an environment with these packages, and with `bare` without what that asks for."""
+    """Returns the `bin` of an environment with these packages. `bare` is installed without dependencies."""
     directory, complete = _fresh(name)
     if not complete:
         _run([sys.executable, "-m", "venv", str(directory)], directory)
@@ -55,9 +55,9 @@ def from_pypi(name: str, *requirements: str, bare: str = "") -> Path:
 
 
 def from_npm(name: str, *requirements: str) -> Path:
-    """A directory whose `node_modules` holds these packages."""
+    """Returns a directory whose `node_modules` holds these packages."""
     if shutil.which("node") is None:
-        pytest.skip("node is not there")
+        pytest.skip("node is not installed")
     directory, complete = _fresh(name)
     if not complete:
         (directory / "package.json").write_text('{"private": true}')
@@ -67,21 +67,21 @@ def from_npm(name: str, *requirements: str) -> Path:
 
 
 def from_go(name: str, source: Path, *modules: str) -> Path:
-    """The program that a Go file with these modules is. They are got for the test alone, and nothing ships them."""
+    """Builds a Go file with these modules and returns the program. Only the tests use the modules."""
     if shutil.which("go") is None:
-        pytest.skip("go is not there")
+        pytest.skip("go is not installed")
     directory, complete = _fresh(name)
     shutil.copy(source, directory / "main.go")
     if not complete:
-        _run(["go", "mod", "init", "story"], directory)
+        _run(["go", "mod", "init", "scenario"], directory)
         _run(["go", "get", *modules], directory)
         (directory / "complete").touch()
-    _run(["go", "build", "-o", "story", "main.go"], directory)
-    return directory / "story"
+    _run(["go", "build", "-o", "scenario", "main.go"], directory)
+    return directory / "scenario"
 
 
 def from_debian(name: str, *packages: str) -> Path:
-    """The root of a tree with these packages unpacked; nothing is installed on the machine."""
+    """Returns a directory with these packages unpacked; nothing is installed on the machine."""
     directory, complete = _fresh(name)
     if not complete:
         _run(["apt-get", "download", "-qq", *packages], directory)

@@ -1,4 +1,4 @@
-"""The Helm chart: what it makes is what Kubernetes accepts, and what a node starts with."""
+"""The Helm chart renders valid resources, and settings with which the nodes start."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.compat.chart import (
     EVERYTHING,
     LOCAL,
     NAMESPACE,
-    SHAPES,
+    TOPOLOGIES,
     Document,
     of_kind,
     render,
@@ -37,7 +37,7 @@ from tests.unit.documents import ROOT
 
 
 def pods(documents: list[Document]) -> dict[str, Document]:
-    """The name of each pod, and its container."""
+    """Returns each pod's container by pod name."""
     return {
         f"{each['metadata']['name']}-{number}": each["spec"]["template"]["spec"]["containers"][0]
         for each in of_kind(documents, "StatefulSet")
@@ -46,7 +46,7 @@ def pods(documents: list[Document]) -> dict[str, Document]:
 
 
 def environment(pod: str, container: Document) -> dict[str, str]:
-    """As Kubernetes puts it together; what comes from secrets is left out."""
+    """Returns the container's environment as Kubernetes expands it, without values from secrets."""
     given = {each["name"]: each["value"] for each in container["env"] if "value" in each}
     return {name: value.replace("$(POD_NAME)", pod) for name, value in given.items()}
 
@@ -60,7 +60,7 @@ def settings_of(pod: str, container: Document, secrets: Path) -> Settings:
     )
 
 
-@pytest.mark.parametrize("values", SHAPES.values(), ids=SHAPES)
+@pytest.mark.parametrize("values", TOPOLOGIES.values(), ids=TOPOLOGIES)
 def test_every_pod_is_a_node(values: Document, tmp_path: Path) -> None:
     run_helm("lint", "--strict", str(CHART), values=values)
     documents = render(values)
@@ -92,8 +92,8 @@ def test_the_chart_has_the_version_of_the_program() -> None:
     assert chart["version"] == chart["appVersion"] == version
 
 
-def test_a_slip_in_the_values_is_named() -> None:
-    for values, said in (
+def test_invalid_values_are_named() -> None:
+    for values, message in (
         ({"pool": []}, "pool"),
         ({"pools": [{**LOCAL, "hosts": ["m1"]}]}, "as many `hosts`"),
         ({"pools": [{**LOCAL, "paths": ["/a"]}]}, "as many `paths`"),
@@ -110,21 +110,21 @@ def test_a_slip_in_the_values_is_named() -> None:
             "/data/disk2/ is already in use",
         ),
     ):
-        with pytest.raises(AssertionError, match=said):
+        with pytest.raises(AssertionError, match=message):
             render(values)
 
 
-def test_a_drain_takes_no_node_that_the_cluster_needs() -> None:
+def test_disruption_budget_matches_failure_tolerance() -> None:
     for nodes, drives, parity in (
         (1, 4, None), (2, 4, None), (3, 1, None), (3, 4, None), (4, 1, None), (4, 1, 1), (4, 4, None),
         (4, 4, 3), (4, 4, 4), (6, 4, 1), (6, 4, 2), (16, 4, 1), (18, 4, None), (20, 3, 1), (20, 3, 2),
     ):  # fmt: skip
-        bears = tolerance(nodes, drives, parity).write_nodes_dark > 0
+        tolerates = tolerance(nodes, drives, parity).write_nodes_dark > 0
         pool = {"name": "pool0", "nodes": nodes, "drives": drives, "size": "1Ti"}
         documents = render({"pools": [pool], "parity": parity})
         (budget,) = of_kind(documents, "PodDisruptionBudget")
-        assert budget["spec"]["maxUnavailable"] == int(bears), (nodes, drives, parity)
-        assert all(("lifecycle" in each) is bears for each in pods(documents).values())
+        assert budget["spec"]["maxUnavailable"] == int(tolerates), (nodes, drives, parity)
+        assert all(("lifecycle" in each) is tolerates for each in pods(documents).values())
 
 
 def test_rendering_is_repeatable_and_contains_no_credentials() -> None:
@@ -150,7 +150,7 @@ def test_rules_and_dashboard_are_those_of_the_project() -> None:
     assert shown["data"]["holdfast.json"].strip() == dashboard.strip()
 
 
-def test_the_examples_of_the_manual_are_understood() -> None:
+def test_documented_examples_render() -> None:
     text = documents.read("docs/KUBERNETES.md")
     found = 0
     for block in documents.blocks(text):
@@ -166,11 +166,10 @@ def test_the_examples_of_the_manual_are_understood() -> None:
     assert found == 7
 
 
-# ---- what the pods do, as processes ----------------------------------------------------------------------
 class Pods:
-    """The containers of a rendered chart as processes: with their own commands, variables and secrets.
+    """Runs the containers of a rendered chart as processes, with their commands, variables and secrets.
 
-    Kubernetes' part is done here: names become addresses, and volumes directories.
+    Host names become loopback addresses, and volumes become directories.
     """
 
     def __init__(self, documents: list[Document], directory: Path) -> None:
@@ -217,10 +216,10 @@ class Pods:
             )
 
     def probe(self, pod: str, name: str) -> bool:
-        asked = self.containers[pod][name]["httpGet"]
-        assert asked["port"] == "s3"
-        url = f"{asked['scheme'].lower()}://127.0.0.1:{self.ports[pod]}"
-        return 200 <= get_status(url, asked["path"]) < 400
+        probe = self.containers[pod][name]["httpGet"]
+        assert probe["port"] == "s3"
+        url = f"{probe['scheme'].lower()}://127.0.0.1:{self.ports[pod]}"
+        return 200 <= get_status(url, probe["path"]) < 400
 
     def until(self, pod: str, name: str) -> None:
         end = time.monotonic() + 90
@@ -230,7 +229,7 @@ class Pods:
             time.sleep(0.1)
 
     def hook(self, pod: str) -> subprocess.Popen[str]:
-        """What the kubelet runs before it ends a pod."""
+        """Starts the pod's preStop hook."""
         command = self.containers[pod]["lifecycle"]["preStop"]["exec"]["command"]
         return subprocess.Popen(
             command, env=self.environment(pod), stdout=subprocess.PIPE, text=True
@@ -243,7 +242,7 @@ class Pods:
 
 
 @pytest.mark.timeout(400)
-def test_pods_form_a_cluster_and_go_when_it_can_spare_them(tmp_path: Path) -> None:
+def test_pods_form_a_cluster_and_stop_only_when_safe(tmp_path: Path) -> None:
     pool = {"name": "pool0", "nodes": 3, "drives": 1, "size": "1Ti"}
     world = Pods(render({"pools": [pool]}), tmp_path)
     first, second, third = world.containers
@@ -259,7 +258,7 @@ def test_pods_form_a_cluster_and_go_when_it_can_spare_them(tmp_path: Path) -> No
         assert world.processes.pop(third).wait(30) == 0
         assert world.probe(first, "readinessProbe") and world.probe(second, "readinessProbe")
 
-        # Another StatefulSet, which knows nothing of this one, wants to end the next.
+        # Another StatefulSet may stop a second pod at the same time.
         hook = world.hook(second)
         assert hook.stdout is not None
         assert any("cannot spare" in line for line in hook.stdout)

@@ -1,4 +1,4 @@
-"""Everyday work with the AWS CLI, curl, s3cmd, minio-py and rclone."""
+"""Common operations with the AWS CLI, curl, s3cmd, minio-py and rclone."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from tests.cluster.dev_cluster import CREDENTIALS, DevCluster
 from tests.compat.tool import CLIENTS, MIB, Tool, base_environ, content, same
 
 pytestmark = pytest.mark.timeout(240)
-STORY = Path(__file__).with_name("minio_story.py")
+SCENARIO = Path(__file__).with_name("minio_scenario.py")
 
 
 @pytest.fixture(scope="module", autouse=True)
 def clients() -> None:
     if not (CLIENTS / "aws").exists() or not (CLIENTS / "s3cmd").exists():
-        pytest.skip("scripts/test-setup.sh could not get the AWS CLI and s3cmd")
+        pytest.skip("scripts/test-setup.sh could not install the AWS CLI and s3cmd")
 
 
 def aws_cli(world: DevCluster, files: Path) -> Tool:
@@ -39,7 +39,7 @@ def aws_cli(world: DevCluster, files: Path) -> Tool:
     )
 
 
-def test_the_aws_cli_opens_a_bucket(world: DevCluster, files: Path) -> None:
+def test_aws_cli_makes_a_bucket_public(world: DevCluster, files: Path) -> None:
     aws = aws_cli(world, files)
     name = ("--bucket", "cli-open")
     aws("s3", "mb", "s3://cli-open")
@@ -101,7 +101,7 @@ def test_the_aws_cli(world: DevCluster, files: Path) -> None:
 
 @pytest.mark.full
 def test_the_aws_cli_on_a_versioned_bucket(world: DevCluster, files: Path) -> None:
-    """What `sync --delete` took away comes back by its version."""
+    """Objects that `sync --delete` removed can be restored from their versions."""
     aws = aws_cli(world, files)
     name = ("--bucket", "cli-versions")
     aws("s3", "mb", "s3://cli-versions")
@@ -127,7 +127,7 @@ def test_the_aws_cli_on_a_versioned_bucket(world: DevCluster, files: Path) -> No
 
 def test_curl(world: DevCluster, files: Path) -> None:
     if shutil.which("curl") is None:
-        pytest.skip("curl is not there")
+        pytest.skip("curl is not installed")
     curl = Tool(
         [
             "curl", "--silent", "--show-error", "--fail", "--aws-sigv4", "aws:amz:us-east-1:s3",
@@ -190,16 +190,16 @@ def test_s3cmd(world: DevCluster, files: Path) -> None:
 def test_minio_py(world: DevCluster, files: Path) -> None:
     python = CLIENTS / "python"
     if subprocess.run([python, "-c", "import minio"], capture_output=True).returncode:
-        pytest.skip("minio-py is not there: make test-setup gets it")
+        pytest.skip("minio-py is not installed; run `make test-setup`")
     host = world.s3_url(1).removeprefix("http://")
-    story = Tool([str(python), str(STORY), host], base_environ(files), files)
-    story(CREDENTIALS.user, CREDENTIALS.password)
+    scenario = Tool([str(python), str(SCENARIO), host], base_environ(files), files)
+    scenario(CREDENTIALS.user, CREDENTIALS.password)
 
 
 def test_rclone(world: DevCluster, files: Path) -> None:
     program = shutil.which("rclone", path=f"{CLIENTS}:{os.environ['PATH']}")
     if program is None:
-        pytest.skip("rclone is not there: make test-setup gets it")
+        pytest.skip("rclone is not installed; run `make test-setup`")
     rclone = Tool(
         [program, "--config", os.devnull, "--retries", "1", "--low-level-retries", "1"],
         {

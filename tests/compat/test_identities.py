@@ -1,4 +1,4 @@
-"""Everyday work with identities by the AWS CLI, over the whole S3 port with its store in memory."""
+"""IAM and STS commands of the AWS CLI against an in-memory server."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ pytestmark = pytest.mark.timeout(240)
 @pytest.fixture(scope="module")
 def world() -> Iterator[S3TestServer]:
     if not (CLIENTS / "aws").exists():
-        pytest.skip("scripts/test-setup.sh could not get the AWS CLI")
+        pytest.skip("scripts/test-setup.sh could not install the AWS CLI")
     with listening(S3TestServer()) as found:
         yield found
 
 
-def test_a_user_takes_on_a_role_for_a_job(world: S3TestServer, tmp_path: Path) -> None:
+def test_user_assumes_a_role(world: S3TestServer, tmp_path: Path) -> None:
     def aws(
         *arguments: str,
         key: str = ROOT,

@@ -1,4 +1,4 @@
-"""What the Docker image contains, without a container engine: the wheel is built from the files that it copies."""
+"""Checks the Docker image's contents without Docker, by building the wheel from the files that it copies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`mc admin` and MinIO's Terraform provider stand on one client library: it finds here what they need."""
+"""Tests madmin-go, the client library of `mc admin` and MinIO's Terraform provider."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from tests.compat.installing import from_go
 from tests.fakes.minio_archives import iam_archive
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
-STORY = Path(__file__).with_name("madmin_story.go")
+SCENARIO = Path(__file__).with_name("madmin_scenario.go")
 
 
-def test_the_client_library_finds_what_it_asks_for(world: DevCluster, tmp_path: Path) -> None:
-    story = from_go("madmin", STORY, "github.com/minio/madmin-go/v3@v3.0.109")
+def test_madmin_go_scenario(world: DevCluster, tmp_path: Path) -> None:
+    scenario = from_go("madmin", SCENARIO, "github.com/minio/madmin-go/v3@v3.0.109")
     archive = tmp_path / "old-iam-info.zip"
     archive.write_bytes(iam_archive())
     environ = {
@@ -27,5 +27,5 @@ def test_the_client_library_finds_what_it_asks_for(world: DevCluster, tmp_path: 
         "SECRET_KEY": CREDENTIALS.password,
         "ARCHIVE": str(archive),
     }
-    done = subprocess.run([story], env=environ, capture_output=True, text=True, timeout=300)
+    done = subprocess.run([scenario], env=environ, capture_output=True, text=True, timeout=300)
     assert done.returncode == 0, done.stdout + done.stderr

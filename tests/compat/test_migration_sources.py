@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import itertools
 import os
-import socket
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -26,6 +25,7 @@ from node.runtime.http import HttpResponse
 from tests.compat.tool import CLIENTS
 from tests.conformance.one_node import running
 from tests.contract.test_migration import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
+from tests.servers.process import free_port
 
 pytestmark = pytest.mark.timeout(300)
 KEY, SECRET = "source-key", "source-secret"
@@ -34,17 +34,11 @@ SLOW_DOWN = HttpResponse(503, {}, b"<Error><Code>SlowDown</Code></Error>")
 DENIED = HttpResponse(403, {}, b"<Error><Code>AccessDenied</Code></Error>")
 
 
-def free_port() -> int:
-    with socket.socket() as found:
-        found.bind(("127.0.0.1", 0))
-        return int(found.getsockname()[1])
-
-
 @contextmanager
 def serving(program: str, *options: str) -> Iterator[Any]:
-    """A client of the server that the program is. `{port}` in its options is where it listens."""
+    """Runs an S3 server and yields a client. `{port}` in an option is replaced with a free port."""
     if not (CLIENTS / program).exists():
-        pytest.skip(f"scripts/test-setup.sh could not get {program}")
+        pytest.skip(f"scripts/test-setup.sh could not install {program}")
     port = free_port()
     command = [str(CLIENTS / program), *(option.format(port=port) for option in options)]
     server = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
@@ -95,10 +89,10 @@ def operator(rclone: Any) -> Iterator[Operator]:
 
 
 @contextmanager
-def answering(
+def injecting(
     operator: Operator, fault: Callable[[str, str], HttpResponse | None]
 ) -> Iterator[None]:
-    """What the source answers meanwhile, where `fault(method, url)` says so."""
+    """Replaces the source's response wherever `fault(method, url)` returns one."""
     world: Any = operator.node.cluster
     world.fault = fault
     try:
@@ -123,7 +117,7 @@ def fill(s3: Any, bucket: str) -> None:
 
 
 def check(s3: Any, operator: Operator, target: str, bucket: str, versions: int) -> None:
-    """All of it comes, is the same, and the migration can be finished."""
+    """Migrates the bucket, compares its objects with the source and finishes the migration."""
     operator.begin(bucket, target=target)
     report = operator.round(bucket)
     assert (report.copied, report.failed) == (versions, 0), report.named
@@ -145,28 +139,24 @@ def test_rclone_without_versions(rclone: Any, operator: Operator) -> None:
     check(rclone, operator, "rclone", "files", versions=3)
 
 
-def test_a_source_that_limits_its_rate_is_copied_all_the_same(
-    rclone: Any, operator: Operator
-) -> None:
+def test_rate_limited_source_is_copied(rclone: Any, operator: Operator) -> None:
     rclone.create_bucket(Bucket="slow")
     for number in range(6):
         rclone.put_object(Bucket="slow", Key=f"k{number}", Body=b"%d" % number)
     operator.begin("slow", target="rclone")
     count = itertools.count(1)
-    with answering(operator, lambda method, url: SLOW_DOWN if next(count) % 4 == 0 else None):
+    with injecting(operator, lambda method, url: SLOW_DOWN if next(count) % 4 == 0 else None):
         report = operator.round("slow")
     assert next(count) > 8, "nothing was refused"
     assert (report.copied, report.failed) == (6, 0), report.named
 
 
-def test_what_the_key_may_not_do_is_said_before_anything_begins(
-    rclone: Any, operator: Operator
-) -> None:
+def test_missing_permissions_are_reported_before_the_start(rclone: Any, operator: Operator) -> None:
     with pytest.raises(CodedError, match=r"wrong/anything answered 403"):
         operator.plan("anything", "wrong")
     rclone.create_bucket(Bucket="closed")
     with (
-        answering(operator, lambda method, url: DENIED if "list-type=" in url else None),
+        injecting(operator, lambda method, url: DENIED if "list-type=" in url else None),
         pytest.raises(CodedError, match="needs s3:ListBucket"),
     ):
         operator.begin("closed", target="rclone")

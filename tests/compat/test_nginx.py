@@ -1,4 +1,4 @@
-"""The nginx example of docs/DEPLOYMENT.md in front of a node, as it stands there."""
+"""Runs the nginx example from docs/DEPLOYMENT.md in front of an S3 server."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ import ssl
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -20,15 +19,9 @@ from botocore.config import Config
 
 from tests.cluster.dev_cluster import ROOT
 from tests.compat.installing import from_debian
-from tests.fakes.s3_server import (
-    ROOT as KEY,
-)
-from tests.fakes.s3_server import (
-    ROOT_SECRET,
-    FakeSettings,
-    S3TestServer,
-    listening,
-)
+from tests.fakes.s3_server import ROOT as KEY
+from tests.fakes.s3_server import ROOT_SECRET, FakeSettings, S3TestServer, listening
+from tests.servers.process import free_port
 
 PAGES = [
     "/metrics",
@@ -40,13 +33,8 @@ PAGES = [
 ]
 
 
-def free_port() -> int:
-    with closing(socket.create_server(("127.0.0.1", 0))) as found:
-        return int(found.getsockname()[1])
-
-
 def configuration(directory: Path, port: int, upstream: int) -> str:
-    """The example with this machine's addresses and files."""
+    """Returns the example with this machine's addresses and files."""
     text = (ROOT / "docs/DEPLOYMENT.md").read_text()
     example = text.partition("```nginx\n")[2].partition("```")[0]
     example = re.sub(r"node\d:9000", f"127.0.0.1:{upstream}", example)
@@ -70,7 +58,7 @@ def world() -> Iterator[S3TestServer]:
 def proxy(
     world: S3TestServer, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[tuple[str, Path, httpx.Client]]:
-    """Its address, the certificate to trust, and a client that does."""
+    """Yields nginx's URL, its certificate and a client that trusts it."""
     program = from_debian("nginx", "nginx") / "usr/sbin/nginx"
     directory = tmp_path_factory.mktemp("nginx")
     certificate, key = (directory / f"s3.example.com.{end}" for end in ("pem", "key"))
@@ -112,20 +100,20 @@ def s3(proxy: tuple[str, Path, httpx.Client]) -> Any:
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_pages_of_the_node_are_closed_to_strangers(
+def test_health_and_metrics_are_blocked_at_the_proxy(
     world: S3TestServer, proxy: tuple[str, Path, httpx.Client], page: str
 ) -> None:
     assert httpx.get(f"http://127.0.0.1:{world.port}{page}").status_code == 200
     spelled = page.replace("e", "%65", 1).replace("l", "%6c", 1)
     for path in (page, f"/{page}", spelled, f"{page}?a=AWSx", f"{page}?maintenance=1"):
-        for told in ("", "Bearer AWS", "Bearer x?X-Amz-Signature=1 AWS"):
-            answer = proxy[2].get(proxy[0] + path, headers={"Authorization": told})
-            assert answer.status_code in (400, 403), (path, told, answer.text)
+        for authorization in ("", "Bearer AWS", "Bearer x?X-Amz-Signature=1 AWS"):
+            answer = proxy[2].get(proxy[0] + path, headers={"Authorization": authorization})
+            assert answer.status_code in (400, 403), (path, authorization, answer.text)
             assert "nginx" in answer.text or "<Error>" in answer.text
 
 
 @pytest.mark.parametrize("name", ["metrics", "health", "metrics-2026", "healthcare", "minio"])
-def test_buckets_of_such_names_are_open(
+def test_buckets_named_like_blocked_paths_work(
     proxy: tuple[str, Path, httpx.Client], s3: Any, name: str
 ) -> None:
     s3.create_bucket(Bucket=name)
@@ -137,14 +125,14 @@ def test_buckets_of_such_names_are_open(
     assert len(s3.list_objects_v2(Bucket=name)["Contents"]) == 4
 
 
-def test_what_clients_send_comes_through(
+def test_proxy_passes_metadata_tokens_and_scheme(
     world: S3TestServer, proxy: tuple[str, Path, httpx.Client], s3: Any
 ) -> None:
     s3.create_bucket(Bucket="through")
-    told = {"with_line": "1", "with.dot": "2", "long": "x" * 1900}
-    s3.put_object(Bucket="through", Key="k", Body=b"x" * 3_000_000, Metadata=told)
+    metadata = {"with_line": "1", "with.dot": "2", "long": "x" * 1900}
+    s3.put_object(Bucket="through", Key="k", Body=b"x" * 3_000_000, Metadata=metadata)
     found = s3.get_object(Bucket="through", Key="k")
-    assert len(found["Body"].read()) == 3_000_000 and found["Metadata"] == told
+    assert len(found["Body"].read()) == 3_000_000 and found["Metadata"] == metadata
     assert found["ResponseMetadata"]["HTTPHeaders"]["server"] == "Holdfast"
     # A session token may have more than 8 KiB, in a header and in a link.
     token = "t" * 12_000

@@ -1,4 +1,4 @@
-"""The .deb, the .rpm and the tool by uv and pipx: made by one command, and installed beside the machine."""
+"""Builds the .deb and the .rpm and installs them in an overlay; also installs with uv and pipx."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import json
 import os
 import shutil
 import subprocess
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,6 +17,7 @@ from tests.unit import documents
 from tests.unit.documents import ROOT
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
+VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
 
 
 @pytest.fixture(scope="module")
@@ -25,8 +27,8 @@ def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-class Copy:
-    """This machine's files, with changes that stay in a folder: for one shell at a time, in namespaces of its own."""
+class Overlay:
+    """Runs shell scripts in their own namespaces on an overlay of the root file system, which keeps their changes."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -52,16 +54,16 @@ class Copy:
 
 
 @pytest.fixture
-def copy(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Copy]:
-    """On a file system that can hold changes: not on an overlay."""
+def overlay(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Overlay]:
+    """The temporary folder must not itself be on an overlay file system."""
     if os.geteuid() != 0 or shutil.which("unshare") is None:
-        pytest.skip("only root can have a copy of this machine")
-    folder = tmp_path_factory.mktemp("copy")
-    yield Copy(folder)
+        pytest.skip("mounting an overlay requires root and unshare")
+    folder = tmp_path_factory.mktemp("overlay")
+    yield Overlay(folder)
     shutil.rmtree(folder, ignore_errors=True)
 
 
-LOOK = """
+CHECKS = """
 holdfast --version
 holdfast export alerts | head -c 100
 grep -q "^holdfast:" /etc/passwd
@@ -70,39 +72,39 @@ cat /opt/holdfast/share/sbom.cdx.json
 """
 
 
-def look(copy: Copy, install: str) -> None:
-    said = copy.run(install + LOOK)
-    assert "holdfast 0.1.0" in said
-    sbom = json.loads(said[said.index("{\n") :])
+def check_installation(overlay: Overlay, install: str) -> None:
+    output = overlay.run(install + CHECKS)
+    assert f"holdfast {VERSION}" in output
+    sbom = json.loads(output[output.index("{\n") :])
     assert {"holdfast", "rocksdict", "zfec"} <= {each["name"] for each in sbom["components"]}
     assert not Path("/opt/holdfast/share/sbom.cdx.json").exists()
 
 
-def test_the_deb_brings_the_program_the_unit_and_the_user(packages: Path, copy: Copy) -> None:
+def test_deb_installs_program_unit_and_user(packages: Path, overlay: Overlay) -> None:
     (package,) = packages.glob("*.deb")
     # Its Python is that of the package's dependency, which dpkg may not know of here.
-    look(copy, f"dpkg --install --force-depends {package} >&2")
-    copy.run(
+    check_installation(overlay, f"dpkg --install --force-depends {package} >&2")
+    overlay.run(
         "holdfast --version && dpkg --purge --force-depends holdfast && test ! -e /opt/holdfast/bin"
     )
 
 
-def test_the_rpm_does_too(packages: Path, copy: Copy) -> None:
+def test_rpm_installs_program_unit_and_user(packages: Path, overlay: Overlay) -> None:
     found = list(packages.glob("*.rpm"))
     if not found:
         pytest.skip("no rpmbuild here")
-    look(copy, f"rpm --install --nodeps {found[0]} >&2")
-    copy.run("rpm --erase --nodeps holdfast && test ! -e /opt/holdfast/bin")
+    check_installation(overlay, f"rpm --install --nodeps {found[0]} >&2")
+    overlay.run("rpm --erase --nodeps holdfast && test ! -e /opt/holdfast/bin")
 
 
-def test_the_unit_is_the_one_of_the_manual() -> None:
+def test_systemd_unit_matches_the_manual() -> None:
     blocks = documents.blocks(documents.read("docs/DEPLOYMENT.md"))
     (unit,) = [block.text for block in blocks if block.language == "ini"]
     assert (ROOT / "deploy/packages/holdfast.service").read_text() == unit
 
 
 @pytest.mark.parametrize("tool", ["uv", "pipx"])
-def test_it_is_a_tool_by_uv_and_pipx(tool: str, tmp_path: Path) -> None:
+def test_installs_with_uv_and_pipx(tool: str, tmp_path: Path) -> None:
     program = from_pypi(tool, tool) / tool
     words = {
         "uv": ["tool", "install", "--constraints", "constraints.txt", "."],

@@ -1,4 +1,4 @@
-"""Command line clients as the tests run them, and files for them to carry."""
+"""Runs command line clients, and generates and compares their files."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ Snapshot = dict[tuple[str, str], dict[str, Any]]
 
 
 def listing(s3: Any, bucket: str, versioned: bool, page_size: int = 1000) -> Snapshot:
-    """Returns what the listing says of each (key, version id), with its position among the versions of its key."""
+    """Returns what the listing reports for each (key, version id), with its position among the versions of its key."""
     found: Snapshot = {}
     order: list[str] = []
 

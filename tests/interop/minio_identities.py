@@ -88,7 +88,7 @@ def policy(*statements):
 
 
 class Generator:
-    """Makes random policies. `accepts` says whether MinIO takes one: it ties each condition key to some actions."""
+    """Makes random policies. `accepts` returns whether MinIO takes one: it ties each condition key to some actions."""
 
     def __init__(self, seed, accepts):
         self.random, self.accepts = random.Random(seed), accepts

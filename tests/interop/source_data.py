@@ -44,8 +44,8 @@ def put_parts(s3: Any, bucket: str, key: str, sizes: Mapping[int, int], **option
         sent = s3.upload_part(
             **name, UploadId=upload, PartNumber=number, Body=os.urandom(size), **algorithm
         )
-        told = ("ETag", *(f"Checksum{name}" for name in algorithm.values()))
-        parts.append({"PartNumber": number} | {field: sent[field] for field in told})
+        fields = ("ETag", *(f"Checksum{name}" for name in algorithm.values()))
+        parts.append({"PartNumber": number} | {field: sent[field] for field in fields})
     kind = {n: options[n] for n in ("ChecksumType",) if n in options}
     s3.complete_multipart_upload(**name, UploadId=upload, MultipartUpload={"Parts": parts}, **kind)
 

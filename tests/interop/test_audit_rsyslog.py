@@ -63,7 +63,7 @@ def test_a_key_of_9000_characters_is_one_marked_message(node: Holdfast, rsyslog:
 @pytest.mark.parametrize(
     "key", ["k" * 1024, "ü" * 512, 'one\n<110>1 - "two"\r\n'], ids=["ascii", "encoded", "lines"]
 )
-def test_valid_keys_stay_whole(node: Holdfast, rsyslog: Rsyslog, key: str) -> None:
+def test_valid_keys_are_not_truncated(node: Holdfast, rsyslog: Rsyslog, key: str) -> None:
     record = record_of(rsyslog, id_of(node.s3.put_object, Bucket="b" * 63, Key=key))
     assert unquote(record["path"]) == f"/{'b' * 63}/{key}"
     assert record["status"] == 200 and "shortened" not in record

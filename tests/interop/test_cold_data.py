@@ -104,7 +104,7 @@ def test_a_target_in_another_region_shows_its_error_and_counts_nothing(world):
 
 
 @pytest.mark.parametrize("name", ["SSES3", "SSEKMS"])
-def test_data_that_is_damaged_on_its_way_to_an_encrypting_target_stays_here(world, name):
+def test_data_corrupted_in_transit_to_an_encrypting_target_is_not_transitioned(world, name):
     objects = {"single": DATA, "parts": PARTS}
     buckets = {key: bucket_with(world, {key: data}) for key, data in objects.items()}
     world.proxy.flips_uploads = True
@@ -117,7 +117,7 @@ def test_data_that_is_damaged_on_its_way_to_an_encrypting_target_stays_here(worl
 
     until("MinIO refuses the digest", lambda: failed("answered 400 XAmzContentSHA256Mismatch"))
     world.proxy.drops_checksums = True
-    until("the read-back differs", lambda: failed("returned other data than was uploaded"))
+    until("the read-back differs", lambda: failed("differs from the upload"))
     assert [classes(world, bucket) for bucket in buckets.values()] == [{"STANDARD"}] * 2
 
     world.proxy.flips_uploads = False
@@ -154,7 +154,7 @@ def test_altered_data_is_never_served_or_restored_and_a_restored_copy_replaces_i
             read(world, bucket, key)
     assert "object data corrupt" in world.node.log()
     restore("flipped", 1000)
-    until("the failed restore", lambda: "returned other data" in lifecycle(world)["problem"])
+    until("the failed restore", lambda: "returned data that differs" in lifecycle(world)["problem"])
     assert restoration("flipped") == 'ongoing-request="true"'
     s3.delete_object(Bucket=bucket, Key="flipped")
 

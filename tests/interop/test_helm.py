@@ -15,7 +15,7 @@ import pytest
 import yaml
 
 from tests.cluster import release as released
-from tests.compat.chart import CHART, LOCAL, SHAPES, SITES, is_custom
+from tests.compat.chart import CHART, LOCAL, SITES, TOPOLOGIES, is_custom
 from tests.servers.kubernetes import Kubernetes
 from tests.servers.process import until
 
@@ -44,8 +44,8 @@ class Release:
     def kubectl(self, *words, **options):
         return self.kube.kubectl("-n", self.namespace, *words, **options)
 
-    def helm(self, verb, values, *more, chart=CHART, code=0):
-        words = (verb, self.name, chart, "-n", self.namespace, "-f", "-", *more)
+    def helm(self, command, values, *more, chart=CHART, code=0):
+        words = (command, self.name, chart, "-n", self.namespace, "-f", "-", *more)
         return self.kube.helm(*words, stdin=json.dumps(values), code=code)
 
     def rollback(self, *revision, code=0):
@@ -103,8 +103,8 @@ def released_chart(tmp_path_factory):
     return folder / "deploy/helm/holdfast"
 
 
-def test_the_api_server_accepts_every_shape(release):
-    for values in SHAPES.values():
+def test_api_server_accepts_every_topology(release):
+    for values in TOPOLOGIES.values():
         documents = [each for each in release.render(values) if not is_custom(each)]
         done = release.apply(documents, "--dry-run=server", "--validate=strict")
         assert "Warning" not in done.stderr
@@ -115,7 +115,7 @@ def test_an_upgrade_cannot_remove_or_reshape_a_pool(release):
     first, sites = pool("pool0"), SITES["sites"]
     release.helm("install", {"pools": [first, SITES]})
     before = release.sets()
-    for values, said in (
+    for values, output in (
         ({"pools": [pool("pool0", nodes=2), SITES]}, "of pool pool0 cannot change"),
         ({"pools": [pool("pool0", nodes=6), SITES]}, "of pool pool0 cannot change"),
         ({"pools": [pool("pool0", drives=2), SITES]}, "of pool pool0 cannot change"),
@@ -125,7 +125,7 @@ def test_an_upgrade_cannot_remove_or_reshape_a_pool(release):
         ({"pools": [first], "removedPools": ["mo", "more-bonn"]}, "add more to `removedPools`"),
         ({"pools": [pool("renamed"), SITES]}, "add pool0 to `removedPools`"),
     ):
-        assert said in release.helm("upgrade", values, code=1).stderr
+        assert output in release.helm("upgrade", values, code=1).stderr
     assert release.sets() == before
 
     release.wait_for_policy()
@@ -202,7 +202,7 @@ def test_a_refused_rollback_keeps_the_added_nodes_in_the_certificate(release):
     assert "pool1" not in names()
 
 
-def test_a_wrong_shape_can_be_corrected_as_the_manual_says(release):
+def test_wrong_topology_is_corrected_as_documented(release):
     release.helm("install", {"pools": [pool("pool0", nodes=2)]})
     release.wait_for_policy()
     release.kubectl("delete", "validatingadmissionpolicybinding", f"holdfast.{release.namespace}")

@@ -126,7 +126,7 @@ def node(servers: Servers) -> Holdfast:
 
 
 @pytest.mark.parametrize("name", LIMITS)
-def test_input_is_stored_whole_or_refused(node: Holdfast, name: str) -> None:
+def test_input_is_stored_completely_or_refused(node: Holdfast, name: str) -> None:
     limit = LIMITS[name]
     limit.write(node, limit.most)
     assert limit.read(node) == limit.most

@@ -66,7 +66,7 @@ def both(servers):
         "quota info ALIAS/data",
     ],
 )
-def test_the_same_output(both, command):
+def test_output_matches_minio(both, command):
     there, here = both[0](command)
     assert here == there
 
@@ -104,7 +104,7 @@ def test_older_versions_are_not_counted_as_objects(both):
 def test_an_export_keeps_the_meaning_of_its_policies(both, servers):
     run, node, _ = both
     run("admin cluster iam export ALIAS", ["new"])
-    assert "made:" not in node.command("iam", "import", "new-iam-info.zip")
+    assert "created:" not in node.command("iam", "import", "new-iam-info.zip")
     run("admin user svcacct rm ALIAS limited", ["new"])
     run("admin cluster iam import ALIAS new-iam-info.zip", ["new"])
     node.s3.put_bucket_versioning(Bucket="data", VersioningConfiguration={"Status": "Enabled"})

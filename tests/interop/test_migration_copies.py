@@ -104,10 +104,10 @@ def test_an_object_whose_key_cannot_be_created_is_not_stored(
     assert "its master key cannot be created" in report.named[0]
 
 
-def test_what_cannot_be_kept_is_named_for_each_object(minio: Minio, operator: Operator) -> None:
+def test_lost_properties_are_reported_per_object(minio: Minio, operator: Operator) -> None:
     there, here = minio.client(request_checksum_calculation="when_required"), operator.node.owner
     there.create_bucket(Bucket="lossy")
-    for key in ("tiered", "summed", "read-first", "rotten"):
+    for key in ("tiered", "summed", "read-first", "corrupt"):
         there.put_object(Bucket="lossy", Key=key, Body=b"data")
     put_parts(there, "lossy", "parts", {1: 5 * MIB, 2: 1})
     operator.begin("lossy")
@@ -119,7 +119,7 @@ def test_what_cannot_be_kept_is_named_for_each_object(minio: Minio, operator: Op
     def edit(url: str, answer: HttpResponse) -> HttpResponse:
         if "attributes" in url or "partNumber" in url:
             return HttpResponse(501, {}, b"")
-        return replace(answer, body=b"dada") if url.endswith("/rotten") else headers(url, answer)
+        return replace(answer, body=b"dada") if url.endswith("/corrupt") else headers(url, answer)
 
     with editing(operator, edit):
         assert here.get_object(Bucket="lossy", Key="read-first")["Body"].read() == b"data"
@@ -128,7 +128,7 @@ def test_what_cannot_be_kept_is_named_for_each_object(minio: Minio, operator: Op
     assert "tiered: the storage class WARM became STANDARD" in copied
     assert "summed: the CRC32 checksum does not match the data" in copied
     assert "parts: the source does not reveal its parts" in copied
-    assert "rotten: the ETag" in copied
+    assert "corrupt: the ETag" in copied
     assert "read-first: " in verified
     etags = [s3.head_object(Bucket="lossy", Key="parts")["ETag"] for s3 in (there, here)]
     assert etags[0] == etags[1]
@@ -173,7 +173,7 @@ def test_a_denied_version_listing_is_reported_before_anything_starts(
         operator.begin("closed")
 
 
-def test_copies_by_ebd8a24_answer_to_their_old_ids_and_are_repaired_in_place(
+def test_copies_by_ebd8a24_keep_their_old_ids_and_are_repaired_in_place(
     minio: Minio, operator: Operator
 ) -> None:
     there, here, name = minio.s3, operator.node.owner, {"Bucket": "earlier", "Key": "k"}
@@ -234,7 +234,7 @@ def test_a_bucket_without_versioning_keeps_the_newest_version(
     assert here.get_object(**name)["Body"].read() == b"new"
 
 
-def test_beside_older_nodes_a_copy_shows_an_id_and_an_etag_that_they_understand(
+def test_copies_use_ids_and_etags_that_older_nodes_understand(
     minio: Minio, operator: Operator, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     name = {"Bucket": "rolling", "Key": "k"}

@@ -1,6 +1,6 @@
 """Buckets of a real MinIO, SeaweedFS and Garage arrive exactly, whether clients switch before or after the copy.
 
-The migration runs in a real node and is operated through its API. tests/interop/comparer.py judges the result.
+The migration runs in a real node and is operated through its API. tests/interop/comparer.py checks the result.
 """
 
 from __future__ import annotations

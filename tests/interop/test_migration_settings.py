@@ -119,8 +119,8 @@ def test_versioning_with_exclusions_keeps_all_versions(minio, node):
     )
     for number in range(3):
         minio.s3.put_object(Bucket="excluded", Key="a", Body=b"%d" % number)
-    said = node.command("migrate", "start", "old", "excluded", "--accept-loss", "policy", code=1)
-    assert "tmp/, folder objects" in said and "--accept-loss versioning-exclusions" in said
+    output = node.command("migrate", "start", "old", "excluded", "--accept-loss", "policy", code=1)
+    assert "tmp/, folder objects" in output and "--accept-loss versioning-exclusions" in output
     node.command("migrate", "start", "old", "excluded", "--accept-loss", "versioning-exclusions")
     node.command("migrate", "switch", "excluded")
     assert node.s3.get_bucket_versioning(Bucket="excluded")["Status"] == "Enabled"
@@ -209,7 +209,7 @@ def test_bucket_import_keeps_versioning_object_lock_encryption_and_policy(server
 
 
 @pytest.mark.parametrize("source", ["weed", "garage"])
-def test_verify_and_the_way_back_with_other_servers(others, node, source):
+def test_verify_and_copy_back_with_other_servers(others, node, source):
     """A server that cannot encrypt an object must not receive it."""
     there, bucket = others[source].s3, f"back-to-{source}"
     there.create_bucket(Bucket=bucket)
@@ -222,13 +222,13 @@ def test_verify_and_the_way_back_with_other_servers(others, node, source):
     versions = there.list_object_versions(Bucket=bucket)["Versions"] if source == "weed" else []
     named = [{"VersionId": one["VersionId"]} for one in versions if one["Key"] == "gone"]
     there.delete_object(Bucket=bucket, Key="gone", **(named[0] if named else {}))
-    assert "1 deleted as there" in node.command("migrate", "switch", bucket)
-    assert "current objects 3 " in node.command("migrate", "verify", bucket, "--content")
+    assert "1 deleted to match" in node.command("migrate", "switch", bucket)
+    assert "current 3 " in node.command("migrate", "verify", bucket, "--content")
     node.s3.put_object(Bucket=bucket, Key="a-b", Body=b"a-b", ContentType="text/html")
     node.s3.put_object(Bucket=bucket, Key="sealed", Body=b"secret", ServerSideEncryption="AES256")
-    said = node.command("migrate", "back", bucket, code=None)
+    output = node.command("migrate", "back", bucket, code=None)
     assert there.head_object(Bucket=bucket, Key="a-b")["ContentType"] == "text/html"
     if "sealed" in [one["Key"] for one in there.list_objects_v2(Bucket=bucket)["Contents"]]:
         assert there.head_object(Bucket=bucket, Key="sealed")["ServerSideEncryption"] == "AES256"
     else:
-        assert "sealed" in said and "was not copied back" in said
+        assert "sealed" in output and "was not copied back" in output

@@ -83,9 +83,9 @@ def test_verify_finds_a_key_that_the_listing_of_the_copy_hides(
     filled(minio, bucket, "a", "hidden", "z", versioned=versioned)
     proxy.hides = lambda query, entry: listing in query and "<Key>hidden<" in entry
     migrate(node, bucket)
-    said = node.command("migrate", "verify", bucket, code=1)
-    assert "hidden: a second listing" in said and "current objects 3 (3 bytes)" in said
-    assert "not proven" in node.command("migrate", "finish", bucket, code=1)
+    output = node.command("migrate", "verify", bucket, code=1)
+    assert "hidden: a second listing" in output and "current 3 (3 bytes)" in output
+    assert "not passed verification" in node.command("migrate", "finish", bucket, code=1)
 
 
 def test_verify_finds_an_old_version_that_the_pages_of_the_copy_hide(minio, node, proxy):
@@ -94,11 +94,11 @@ def test_verify_finds_an_old_version_that_the_pages_of_the_copy_hide(minio, node
     proxy.hides = lambda query, entry: sizes.add(query["max-keys"]) or old in entry
     migrate(node, "paged")
     proxy.hides = lambda query, entry: query["max-keys"] in sizes and old in entry
-    said = node.command("migrate", "verify", "paged", code=1)
+    output = node.command("migrate", "verify", "paged", code=1)
     assert (
-        old in said
-        and "versions at the source 2 (2 bytes)" in said
-        and "copied 1 (1 bytes)" in said
+        old in output
+        and "versions at the source 2 (2 bytes)" in output
+        and "copied 1 (1 bytes)" in output
     )
 
 
@@ -113,8 +113,8 @@ def test_switch_asks_for_a_version_before_it_deletes_its_copy(minio, node, proxy
     )
     minio.s3.put_object(Bucket=bucket, Key="new", Body=b"new")
     proxy.hides = lambda query, entry: "<Key>unlisted<" in entry
-    said = node.command("migrate", "switch", bucket, code=1)
-    assert said.count("still serves it") == (3 if versioned else 1)
+    output = node.command("migrate", "switch", bucket, code=1)
+    assert output.count("still serves it") == (3 if versioned else 1)
     proxy.hides = lambda query, entry: False
     assert state(node.s3, bucket) == state(minio.s3, bucket)
 
@@ -127,9 +127,9 @@ def test_changes_at_the_source_are_named_and_repaired(minio, node):
     minio.s3.put_object_tagging(**at, Key="tagged", Tagging={"TagSet": TAGS})
     minio.s3.put_object_legal_hold(**at, Key="held", LegalHold={"Status": "ON"})
     minio.s3.put_bucket_tagging(**at, Tagging={"TagSet": TAGS})
-    said = node.command("migrate", "verify", "drift", code=1)
-    assert "differs in tags" in said and "differs in retention or legal hold" in said
-    assert "bucket tags: is set at the source and not here" in said
+    output = node.command("migrate", "verify", "drift", code=1)
+    assert "differs in tags" in output and "differs in retention or legal hold" in output
+    assert "bucket tags: is set at the source and not here" in output
     node.command("migrate", "repair", "drift")
     node.command("migrate", "verify", "drift", "--accept-loss", "tags")
     assert node.s3.get_object_tagging(**at, Key="tagged")["TagSet"] == TAGS
@@ -152,8 +152,8 @@ def test_a_finished_migration_is_verified_again_and_repaired(minio, node, proxy)
     finish(node, "finished", "--force")
     proxy.hides = lambda query, entry: False
     assert "--source" in node.command("migrate", "verify", "finished", code=1)
-    said = node.command("migrate", "verify", "finished", "--source", "old", code=1)
-    assert "26 different" in said and lost in said and "and 6 more" in said
+    output = node.command("migrate", "verify", "finished", "--source", "old", code=1)
+    assert "26 different" in output and lost in output and "and 6 more" in output
     report = json.loads(node.command("migrate", "status", "finished", "--json"))["reports"][
         "verify"
     ]
@@ -198,7 +198,7 @@ def test_back_applies_every_kind_of_change(minio, node, locked):
     expected = state(here, bucket, locked)
     node.command("migrate", "back", bucket)
     assert state(minio.s3, bucket, locked) == expected
-    assert "not proven" in node.command("migrate", "finish", bucket, code=1)
+    assert "not passed verification" in node.command("migrate", "finish", bucket, code=1)
     assert "copied" not in node.command("migrate", "back", bucket)
     node.command("migrate", "switch", bucket)
     node.command("migrate", "verify", bucket, "--content")
@@ -220,10 +220,10 @@ def test_back_names_what_the_source_refuses(minio, node):
             **at, Key=key, Body=b"2", ServerSideEncryption="aws:kms", SSEKMSKeyId=key_id
         )
     here.put_bucket_tagging(**at, Tagging={"TagSet": TAGS})
-    said = node.command("migrate", "back", "refused", code=1)
-    assert "3 failed" in said and "bucket tags: is set here and not at the source" in said
-    assert f"held (version {held}): its deletion was not copied back" in said
-    assert "other-key (version" in said
+    output = node.command("migrate", "back", "refused", code=1)
+    assert "3 failed" in output and "bucket tags: is set here and not at the source" in output
+    assert f"held (version {held}): its deletion was not copied back" in output
+    assert "other-key (version" in output
     assert [one["Key"] for one in minio.s3.list_objects_v2(**at)["Contents"]] == ["held", "kms"]
     returned = minio.s3.get_object(**at, Key="kms")
     assert returned["Body"].read() == b"2" and returned["SSEKMSKeyId"].endswith(KMS_KEY)

@@ -105,4 +105,4 @@ def test_an_operator_finds_and_corrects_what_the_last_release_imported(servers):
     assert node.iam.list_attached_user_policies(UserName="removed")["AttachedPolicies"] == []
     assert json.loads(node.s3.get_bucket_policy(Bucket="data-eu")["Policy"]) == json.loads(edited)
     for archive in (identities, buckets):
-        assert "No policy of this archive" in node.command("iam", "correct", archive)
+        assert "No policy in this archive" in node.command("iam", "correct", archive)

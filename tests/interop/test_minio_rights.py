@@ -95,7 +95,7 @@ class Pair:
             "user svcacct disable old key-disabled",
         ):
             self.minio.mc("admin", *words.split())
-        self.said = self.run_import("first.zip")
+        self.output = self.run_import("first.zip")
 
     def run_import(self, name):
         archive = export(self.minio, name)
@@ -121,7 +121,7 @@ class Pair:
             if there[0] == DENIED and here[0] == ALLOWED:
                 wrong.append(("WIDENED", probe.name, *place, here[1]))
             elif there[0] == ALLOWED and here[0] == DENIED:
-                if probe.name not in named or named[probe.name] not in self.said:
+                if probe.name not in named or named[probe.name] not in self.output:
                     wrong.append(("NOT NAMED", probe.name, *place, there[1]))
             elif probe.name == "ListBuckets" and bucket_names(there[2]) != bucket_names(here[2]):
                 wrong.append(("OTHER BUCKETS", bucket_names(there[2]), bucket_names(here[2])))
@@ -159,7 +159,7 @@ def pair(servers):
     return Pair(servers)
 
 
-def test_the_probes_do_what_their_names_say(pair):
+def test_probes_perform_the_named_operations(pair):
     """A probe that a server refused as malformed would look allowed, whatever the policy."""
     for server in (pair.old, pair.new):
         for probe in OBJECT_PROBES:
@@ -209,7 +209,7 @@ def test_every_request_with_a_typical_policy(pair, key, allowed, denied):
         "star-denied",
     ],
 )
-def test_a_key_that_may_do_nothing_there_may_do_nothing_here(pair, key):
+def test_key_without_permissions_in_minio_gets_none(pair, key):
     requests = [
         (PROBES[name], "data", "pub/") for name in ("GetObject", "PutObject", "ListBuckets")
     ]
@@ -251,12 +251,12 @@ def test_administration(pair):
     }
     assert {request: both for request, both in found.items() if both[0] != both[1]} == {}
     assert {both[0] for both in found.values()} == {200, 403}
-    assert "to manage their own service accounts" in pair.said
+    assert "to manage their own service accounts" in pair.output
 
 
 def test_a_second_export_changes_nothing(pair):
-    assert "made:" not in (said := pair.run_import("second.zip"))
-    assert "Everything else is here already" in said
+    assert "created:" not in (output := pair.run_import("second.zip"))
+    assert "Everything else already exists" in output
     first, second = (
         (pair.minio.servers.dir / name).read_bytes() for name in ("first.zip", "second.zip")
     )

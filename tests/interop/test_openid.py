@@ -50,7 +50,7 @@ class Provider:
         until("the console", lambda: request("GET", f"{self.node.console}/login").status == 200)
         self.node.iam.create_open_id_connect_provider(Url=self.issuer, ClientIDList=[self.client])
         self.node.s3.create_bucket(Bucket="data")
-        self.everybody = ("Allow", self.where("StringEquals", "aud", self.client))
+        self.allow_all = ("Allow", self.where("StringEquals", "aud", self.client))
 
     def add_claims(self, claims: dict[str, Any]) -> None:
         """Makes the scope `extra` add these claims."""
@@ -127,7 +127,7 @@ def provider(servers: Servers) -> Provider:
     found = Provider(servers)
     found.role(("Allow", found.member("admins")), name="admins")
     found.role(("Allow", found.where("StringEquals", "email", "ann@example.com")), name="boss")
-    found.role(found.everybody, name="staff")
+    found.role(found.allow_all, name="staff")
     return found
 
 
@@ -170,7 +170,7 @@ def test_each_of_200_groups_counts(provider: Provider, joiner: str, place: int) 
     groups = jwt.decode(token, options={"verify_signature": False})["groups"]
     assert sorted(groups) == sorted(GUIDS)
     member = provider.member(groups[place - 1])
-    assert denied(assume, node, provider.role(provider.everybody, ("Deny", member)), token)
+    assert denied(assume, node, provider.role(provider.allow_all, ("Deny", member)), token)
     name = provider.role(("Allow", member))
     s3 = assume(node, name, token)
     s3.put_object(Bucket="data", Key="a", Body=b"text")
@@ -265,12 +265,12 @@ def test_an_unverified_address_neither_allows_nor_escapes_a_deny(
     node, token = provider.node, provider.token(ann, "email extra")
     assert denied(assume, node, "boss", token) is not counts
     herself = provider.where("StringEquals", "email", "ann@example.com")
-    assert denied(assume, node, provider.role(provider.everybody, ("Deny", herself)), token)
+    assert denied(assume, node, provider.role(provider.allow_all, ("Deny", herself)), token)
     outsiders = provider.where("StringNotLike", "email", "*@example.com")
-    insiders = provider.role(provider.everybody, ("Deny", outsiders))
+    insiders = provider.role(provider.allow_all, ("Deny", outsiders))
     assert denied(assume, node, insiders, token) is not counts
 
-    name = provider.role(provider.everybody)
+    name = provider.role(provider.allow_all)
     deny_uploads(node, name, outsiders)
     assert denied(assume(node, name, token).put_object, Bucket="data", Key="a") is not counts
 
@@ -307,7 +307,7 @@ def test_a_user_gets_the_first_role_that_trusts_them(
     assert "staff/bob@example.com" in page and 'href="/cluster"' not in page
     assert browser.get("/cluster").status_code == 403
     again = browser.get(back)
-    assert again.status_code == 400 and "did not begin it" in again.text
+    assert again.status_code == 400 and "not started in this browser" in again.text
     browser.get(answer_of_vault(provider, browser, ann, "first"))
     assert "boss/ann@example.com" in browser.get("/buckets").text
 
@@ -330,7 +330,7 @@ def test_a_code_works_only_in_the_browser_that_began_the_login(
         theirs = answer_of_vault(provider, other, ann, "first")
     mine = answer_of_vault(provider, browser, bob, "first")
     forced = browser.get(theirs)
-    assert forced.status_code == 400 and "did not begin it" in forced.text
+    assert forced.status_code == 400 and "not started in this browser" in forced.text
     code = parse_qs(urlsplit(theirs).query)["code"][0]
     state = parse_qs(urlsplit(mine).query)["state"][0]
     mixed = browser.get("/login/openid/first/back", params={"code": code, "state": state})
@@ -350,7 +350,7 @@ def test_an_issuer_with_a_ca_in_the_system_store(
         pytest.skip(f"this machine allows no private mount namespace: {tried.stderr}")
     node = Holdfast(servers, HOLDFAST_OPENID_LOGINS=f"corp={provider.address}?role=staff")
     node.iam.create_open_id_connect_provider(Url=provider.issuer, ClientIDList=[provider.client])
-    name, token = role(node, provider.name, provider.everybody), provider.token(bob, "email")
+    name, token = role(node, provider.name, provider.allow_all), provider.token(bob, "email")
     assert "certificate is not trusted" in outcome(assume, node, name, token)
     node.stop()
     node.process = servers.start(node.name, [*isolated, PROGRAM, "serve"], **node.env)
@@ -389,7 +389,7 @@ def test_service_account_tokens_work_as_documented(servers: Servers, provider: P
     until("the role binding to apply", lambda: outcome(assume, node, "app", mine) == "ok")
     assume(node, "app", mine).put_object(Bucket="data", Key="from-a-pod")
     assert denied(assume, node, "app", token("other", "holdfast"))
-    assert "meant for a client" in outcome(assume, node, "app", token("app"))
+    assert "audience" in outcome(assume, node, "app", token("app"))
 
     many = token("app", *(f"audience{number}" for number in range(30)), "holdfast")
     assert not denied(assume, node, "app", many)

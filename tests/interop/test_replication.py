@@ -193,7 +193,7 @@ def test_existing_versions_arrive_in_order_although_their_retention_has_ended(wo
         assert [pair.read(one) for one in pair.arrived()] == [b"new", b"old"]
 
 
-def test_keys_that_minio_cannot_store_are_named_and_hold_up_no_other(world):
+def test_keys_that_minio_cannot_store_are_reported_and_block_no_others(world):
     pair = Pair(world, "minio")
     refused = [pair.put(f"{n}//large", os.urandom(3 * MIB)) for n in range(10)]
     refused.append(pair.put("/good", b"another object"))
@@ -207,11 +207,11 @@ def test_keys_that_minio_cannot_store_are_named_and_hold_up_no_other(world):
         pair.here.delete_object(**one)
 
 
-def test_a_version_that_a_target_without_checksums_received_damaged_is_not_completed(world):
+def test_upload_corrupted_at_a_target_without_checksums_stays_pending(world):
     pair = Pair(world, "proxy", encryption="AES256")
     world.proxy.flips_uploads = world.proxy.drops_checksums = True
     version = pair.put("k", b"payload")
-    until("the error", lambda: "acknowledged other data than was sent" in world.status())
+    until("the error", lambda: "differs from the upload" in world.status())
     assert pair.state(version) == "PENDING"
     world.reset()
     pair.wait(version)
@@ -241,7 +241,7 @@ def test_errors_of_the_whole_target_are_shown_and_new_credentials_need_no_restar
         return all(error in status for _, error in wrong.values())
 
     until("the errors", all_shown, 60)
-    assert "2 versions wait" in world.node.command("replication", "status", pairs[0].bucket)
+    assert "2 versions pending" in world.node.command("replication", "status", pairs[0].bucket)
 
     world.targets |= dict.fromkeys(wrong, target(url, keys))
     world.write()

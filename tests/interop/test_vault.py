@@ -95,7 +95,7 @@ class Upload:
         self.s3.complete_multipart_upload(**self.names, MultipartUpload=parts)
 
 
-def test_what_is_acknowledged_after_a_withdrawal_is_readable_after_a_restart(node, vault):
+def test_write_acknowledged_after_key_withdrawal_is_readable_after_restart(node, vault):
     node.restart(HOLDFAST_WORKERS="1")  # so that every request meets the same cache
     name, bucket, s3 = vault.new_key(), new_bucket(node), node.s3
     set_default(node, bucket, name)
@@ -126,10 +126,10 @@ def test_what_is_acknowledged_after_a_withdrawal_is_readable_after_a_restart(nod
     for key in ("copied", "slow", "put", "copy", "completed"):
         assert read(node, bucket, key) == LARGE, key
 
-    # The operator learns what was left behind, and recovers it as the manual says.
-    said = node.command("encryption", "rewrap", f"vault/{name}", code=1)
-    assert f"'{bucket}/source', version null" in said and f"'{bucket}/stranded', upload" in said
-    assert "min_decryption_version must not exceed 1" in said
+    # The operator learns what was left behind, and recovers it as the manual describes.
+    output = node.command("encryption", "rewrap", f"vault/{name}", code=1)
+    assert f"'{bucket}/source', version null" in output and f"'{bucket}/stranded', upload" in output
+    assert "min_decryption_version must not exceed 1" in output
     vault(f"transit/keys/{name}/config", min_decryption_version=1)
     assert "rewrapped 2, failed 0" in node.command("encryption", "rewrap", f"vault/{name}")
     vault(f"transit/keys/{name}/config", min_decryption_version=2)
@@ -215,7 +215,7 @@ def test_after_a_rewrap_the_old_version_can_be_destroyed(node, vault, archive):
     assert read(node, plain, "other key") == read(node, plain, "own key") == b"x"
 
 
-def test_rewrap_refuses_what_is_no_vault_key(node):
+def test_rewrap_refuses_non_vault_keys(node):
     assert "does not exist" in node.command("encryption", "rewrap", "vault/missing", code=1)
     assert "vault/NAME" in node.command("encryption", "usage", "holdfast", code=1)
 
@@ -226,8 +226,8 @@ def test_a_sealed_vault_is_named_in_a_retryable_error(node, vault):
     node.s3.put_object(**put, **under(name))
     vault.seal()
     try:
-        said = refusal(node.s3.put_object, **put | {"Body": b"lost"}, **under(name))
-        assert said.startswith("503 ServiceUnavailable") and "Vault is sealed" in said
+        output = refusal(node.s3.put_object, **put | {"Body": b"lost"}, **under(name))
+        assert output.startswith("503 ServiceUnavailable") and "Vault is sealed" in output
         node.s3.put_object(**put | {"Key": "own key"}, ServerSideEncryption="AES256")
     finally:
         vault.unseal()
@@ -264,8 +264,8 @@ def test_operators_are_warned_before_and_after_the_token_ends(servers, node, vau
         accessor=vault("auth/token/lookup-self", "GET", token)["data"]["accessor"],
     )
     for _ in range(6):  # new connections reach both processes
-        said = refusal(node.client().put_object, **put)
-        assert said.startswith("503 ServiceUnavailable") and "expired or was revoked" in said
+        output = refusal(node.client().put_object, **put)
+        assert output.startswith("503 ServiceUnavailable") and "expired or was revoked" in output
     counted = 'holdfast_vault_failures_total{reason="unavailable"}'
     until("the failures of all processes", lambda: prometheus.query(f"{counted} >= 6"))
     until("the second alert", lambda: "VaultUnavailable" in firing())
@@ -290,14 +290,14 @@ def test_vault_keys_need_feature_level_3(node, vault):
     node.restart(HOLDFAST_FEATURE_LEVEL="2")
     try:
         new = {"Bucket": bucket, "Key": "k", **under(name)}
-        for said in (
+        for output in (
             refusal(s3.put_object, **new, Body=b"x"),
             refusal(s3.copy_object, **new, CopySource=f"{encrypted}/k"),
             refusal(s3.create_multipart_upload, **new),
             refusal(s3.put_object, Bucket=encrypted, Key="by default", Body=b"x"),
             refusal(set_default, node, bucket, name),
         ):
-            assert said.startswith("400 InvalidRequest") and "feature level 3" in said
+            assert output.startswith("400 InvalidRequest") and "feature level 3" in output
         assert read(node, encrypted, "k") == b"x"
         assert "below feature level 4" in node.command("encryption", "usage", f"vault/{name}")
         s3.put_bucket_tagging(Bucket=encrypted, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})

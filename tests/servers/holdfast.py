@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from tests.cluster.dev_cluster import run_cli
 from tests.servers.process import Servers, aws_client, free_port, request, stop
 
 USER, PASSWORD = "holdfast-root", "holdfast-root-secret"
@@ -60,17 +62,17 @@ class Holdfast:
     ) -> Any:
         return aws_client(service, self.url, keys, **config)
 
-    def command(self, *words: Any, stdin: str = "", code: int | None = 0) -> str:
+    def command(self, *words: Any, code: int | None = 0) -> str:
         """Runs `holdfast WORDS` as the root in `servers.dir`, checks its exit code and returns its output."""
-        done = self.servers.run(
-            [PROGRAM, *words],
-            stdin=stdin,
-            code=code,
-            HOLDFAST_ENDPOINT=self.url,
-            HOLDFAST_ROOT_USER=USER,
-            HOLDFAST_ROOT_PASSWORD=PASSWORD,
-            COLUMNS=200,
-        )
+        settings = {
+            "HOLDFAST_ENDPOINT": self.url,
+            "HOLDFAST_ROOT_USER": USER,
+            "HOLDFAST_ROOT_PASSWORD": PASSWORD,
+            "COLUMNS": "200",
+        }
+        with contextlib.chdir(self.servers.dir):
+            done = run_cli(settings, *map(str, words))
+        assert code in (None, done.returncode), f"{words}\n{done.stdout}{done.stderr}"
         return done.stdout + done.stderr
 
     def metrics(self) -> str:

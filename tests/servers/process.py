@@ -13,8 +13,8 @@ import ssl
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Mapping, Sequence
-from functools import cached_property
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
@@ -29,8 +29,8 @@ ROOT = Path(__file__).resolve().parents[2]
 START_S = 120.0
 _FOLDERS = (ROOT / "var/tools/servers/bin", ROOT / "var/tools/bin")
 # Below the ephemeral ports, which outgoing connections take, and below those of tests/cluster/dev_cluster.py.
-_FIRST_PORT, _PORTS = 11_000, 9_900
-_next_port = itertools.count(os.getpid() * 37 % 99 * 100)
+_PORT_BLOCKS = range(11_000, 20_900, 300)
+_reservations = contextlib.ExitStack()
 
 
 def program(name: str) -> Path:
@@ -38,16 +38,26 @@ def program(name: str) -> Path:
     for folder in _FOLDERS:
         if (folder / name).exists():
             return folder / name
-    reason = f"{name} is not installed; scripts/test-setup.sh says why"
+    reason = f"{name} is not installed; scripts/test-setup.sh explains why"
     if os.environ.get("REQUIRE_SERVERS"):
         pytest.fail(reason)
     pytest.skip(reason)
 
 
+@cache
+def _own_ports() -> Iterator[int]:
+    """Reserves a block of ports against other test processes by holding its first port until this process exits."""
+    for first in _PORT_BLOCKS:
+        with contextlib.suppress(OSError):
+            _reservations.enter_context(socket.create_server(("127.0.0.1", first)))
+            return itertools.cycle(range(first + 1, first + _PORT_BLOCKS.step))
+    raise AssertionError("no free block of ports")
+
+
 def free_port(count: int = 1) -> int:
     """Returns the first of `count` consecutive free ports that this process has not handed out recently."""
-    for _ in range(_PORTS):
-        ports = [_FIRST_PORT + next(_next_port) % _PORTS for _ in range(count)]
+    for _ in range(_PORT_BLOCKS.step):
+        ports = list(itertools.islice(_own_ports(), count))
         with contextlib.ExitStack() as probes, contextlib.suppress(OSError):
             for port in ports:
                 probes.enter_context(socket.socket()).bind(("127.0.0.1", port))

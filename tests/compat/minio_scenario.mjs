@@ -1,4 +1,4 @@
-// Everyday work with minio-js: URL ACCESS_KEY SECRET_KEY.
+// Common operations with minio-js: URL ACCESS_KEY SECRET_KEY.
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { buffer } from "node:stream/consumers";

@@ -1,4 +1,4 @@
-"""Everyday work with minio-py. Run by its own environment's Python: HOST ACCESS_KEY SECRET_KEY."""
+"""Common operations with minio-py. Run by its own environment's Python: HOST ACCESS_KEY SECRET_KEY."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients that newcomers bring along, at their everyday work. Each is got from its registry when it is first run."""
+"""Common operations with more SDKs and backup tools, each installed on first use."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.dev_cluster import CREDENTIALS, DevCluster
-from tests.compat.browser import browser_story
-from tests.compat.cluster import HEALTHY, ONE_DARK, cluster
+from tests.compat.browser import browser_scenario
+from tests.compat.cluster import HEALTHY, ONE_OFFLINE, cluster
 from tests.compat.installing import from_debian, from_npm, from_pypi
 from tests.compat.tool import MIB, Tool, base_environ, content, same
 from tests.contract import encryption_scenario, object_lock_scenario, versioning_scenario
@@ -24,7 +24,7 @@ HERE = Path(__file__).parent
 KEYS = (CREDENTIALS.user, CREDENTIALS.password)
 
 
-@pytest.fixture(scope="module", params=[HEALTHY, ONE_DARK])
+@pytest.fixture(scope="module", params=[HEALTHY, ONE_OFFLINE])
 def world(request: pytest.FixtureRequest) -> Iterator[DevCluster]:
     with cluster(request.param) as world:
         yield world
@@ -41,19 +41,19 @@ def aws_environ(home: Path) -> dict[str, str]:
 
 def test_s3fs_pandas_and_pyarrow(world: DevCluster, tmp_path: Path) -> None:
     python = from_pypi("data", "s3fs", "pandas", "pyarrow") / "python"
-    story = Tool([str(python), str(HERE / "data_story.py")], base_environ(tmp_path), tmp_path)
-    story(world.s3_url(1), *KEYS)
+    scenario = Tool([str(python), str(HERE / "data_scenario.py")], base_environ(tmp_path), tmp_path)
+    scenario(world.s3_url(1), *KEYS)
 
 
 def test_boto3(world: DevCluster) -> None:
-    """What it is used for beside plain objects, at two nodes in turns."""
+    """Tests versioning, encryption, Object Lock and multipart transfers, alternating between two nodes."""
     here, there = world.client(1), world.client(3)
-    for story, bucket in (
+    for scenario, bucket in (
         (versioning_scenario, "boto-versions"),
         (encryption_scenario, "boto-secrets"),
     ):
         here.create_bucket(Bucket=bucket)
-        story.run(here, there, bucket)
+        scenario.run(here, there, bucket)
     object_lock_scenario.run(here, there, "boto-locked")
     data = content(23 * MIB, 1)
     here.upload_fileobj(io.BytesIO(data), "boto-secrets", "large")
@@ -64,25 +64,27 @@ def test_boto3(world: DevCluster) -> None:
 
 def test_aioboto3(world: DevCluster, tmp_path: Path) -> None:
     python = from_pypi("aioboto3", "aioboto3") / "python"
-    story = Tool([str(python), str(HERE / "aioboto3_story.py")], base_environ(tmp_path), tmp_path)
-    story(world.s3_url(1), *KEYS)
+    scenario = Tool(
+        [str(python), str(HERE / "aioboto3_scenario.py")], base_environ(tmp_path), tmp_path
+    )
+    scenario(world.s3_url(1), *KEYS)
 
 
 def test_the_javascript_sdk(world: DevCluster, tmp_path: Path) -> None:
     packages = ("client-s3", "lib-storage", "s3-request-presigner")
     modules = from_npm("aws-sdk-js", *(f"@aws-sdk/{name}" for name in packages))
-    story = Tool(["node", str(HERE / "sdk_story.mjs")], base_environ(tmp_path), modules)
-    story(world.s3_url(1), *KEYS)
+    scenario = Tool(["node", str(HERE / "sdk_scenario.mjs")], base_environ(tmp_path), modules)
+    scenario(world.s3_url(1), *KEYS)
 
 
 def test_minio_js(world: DevCluster, tmp_path: Path) -> None:
     modules = from_npm("minio-js", "minio")
-    story = Tool(["node", str(HERE / "minio_story.mjs")], base_environ(tmp_path), modules)
-    story(world.s3_url(1), *KEYS)
+    scenario = Tool(["node", str(HERE / "minio_scenario.mjs")], base_environ(tmp_path), modules)
+    scenario(world.s3_url(1), *KEYS)
 
 
 def test_a_browser(world: DevCluster, tmp_path: Path) -> None:
-    browser_story(world.client(signature_version="s3v4"), tmp_path / "profile")
+    browser_scenario(world.client(signature_version="s3v4"), tmp_path / "profile")
 
 
 def test_restic(world: DevCluster, files: Path) -> None:
@@ -110,7 +112,7 @@ def test_restic(world: DevCluster, files: Path) -> None:
 
 def test_duplicity(world: DevCluster, files: Path) -> None:
     if shutil.which("gpg") is None:
-        pytest.skip("gpg is not there")
+        pytest.skip("gpg is not installed")
     duplicity = Tool(
         [
             str(from_pypi("duplicity", "boto3", "fasteners", bare="duplicity") / "duplicity"),

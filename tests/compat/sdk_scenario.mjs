@@ -1,4 +1,4 @@
-// Everyday work with the AWS SDK for JavaScript, version 3: URL ACCESS_KEY SECRET_KEY.
+// Common operations with the AWS SDK for JavaScript, version 3: URL ACCESS_KEY SECRET_KEY.
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { Readable } from "node:stream";

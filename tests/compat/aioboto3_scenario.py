@@ -1,4 +1,4 @@
-"""Everyday work with aioboto3. Run by its own environment's Python: URL ACCESS_KEY SECRET_KEY."""
+"""Common operations with aioboto3. Run by its own environment's Python: URL ACCESS_KEY SECRET_KEY."""
 
 from __future__ import annotations
 

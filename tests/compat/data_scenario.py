@@ -1,4 +1,4 @@
-"""Everyday work of a data scientist: s3fs, pandas and pyarrow. Run by its own environment's Python."""
+"""Common operations with s3fs, pandas and pyarrow. Run by its own environment's Python."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-// The administration protocol as its public client library speaks it: each step fails the program with its name.
+// Exercises the admin API through madmin-go. A failing step exits with its name.
 package main
 
 import (
@@ -76,7 +76,7 @@ func identities(ctx context.Context, root *madmin.AdminClient) {
 	must("user info", err)
 	want("user info", user.Status == "disabled", user)
 	must("enable", root.SetUserStatus(ctx, "gerda", madmin.AccountEnabled))
-	_, err = root.GetUserInfo(ctx, "nobody")
+	_, err = root.GetUserInfo(ctx, "missing")
 	want("no user", madmin.ToErrorResponse(err).Code == "XMinioAdminNoSuchUser", err)
 	entities, err := root.GetPolicyEntities(ctx, madmin.PolicyEntitiesQuery{Policy: []string{"gerda-reads"}})
 	must("entities", err)
@@ -108,7 +108,7 @@ func keys(ctx context.Context, root *madmin.AdminClient) {
 	want("access key info", access.AccessKey == "GERDAKEY" && access.UserProvider == "builtin", access)
 }
 
-// What MinIO's Terraform provider calls for its resources, in its order, and the words that it looks for.
+// Makes the calls of MinIO's Terraform provider in its order, and checks the messages that it matches.
 func terraform(ctx context.Context, root *madmin.AdminClient) {
 	none := json.RawMessage("{\n\"Version\": \"\",\n\"Statement\": null\n}")
 	must("tf user", root.AddUser(ctx, "tina", "tina-secret"))
