@@ -1,0 +1,1 @@
+"""Unit tests, which run without a real cluster."""

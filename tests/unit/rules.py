@@ -1,22 +1,21 @@
-"""What the tests of alerts and of the dashboard share: the files, and the names of metrics in expressions."""
+"""Reads the alert rules and the metric names in PromQL expressions, for the alert and dashboard tests."""
 
 from __future__ import annotations
 
-import os
 import re
-import shutil
 from copy import deepcopy
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Any
 
-import pytest
-import yaml
+import msgspec.yaml
 from prometheus_client.core import Metric
 
 from node.observe.metrics import Metrics
 
 ROOT = Path(__file__).resolve().parents[2]
+CASES = ROOT / "monitoring/alerts_test.yml"
 _NAME = re.compile(r"\b(?:rustfs|holdfast)_[a-z0-9_]+")
 
 
@@ -26,17 +25,24 @@ class Rule:
 
     name: str
     expr: str
-    hold: str  # "for", "" when it fires at once
+    hold: str  # the `for` duration, or ""
     labels: dict[str, str]
     annotations: dict[str, str]
     comment: str
 
 
+@cache
+def read_cases() -> list[dict[str, Any]]:
+    """Returns the rule tests that promtool runs."""
+    return msgspec.yaml.decode(CASES.read_bytes())["tests"]
+
+
+@cache
 def read_rules() -> list[Rule]:
     text = (ROOT / "alerts.yml").read_text()
     comments = re.findall(r"((?:^ *#.*\n)*)^ *- alert: (\w+)$", text, re.MULTILINE)
     found: list[dict[str, Any]] = [
-        rule for group in yaml.safe_load(text)["groups"] for rule in group["rules"]
+        rule for group in msgspec.yaml.decode(text)["groups"] for rule in group["rules"]
     ]
     assert [name for _, name in comments] == [rule["alert"] for rule in found]
     return [
@@ -57,7 +63,7 @@ def metric_names(expression: str) -> set[str]:
 
 
 def labels_of(family: Metric) -> set[str]:
-    """Also of one that has no sample yet: a copy of it is given one."""
+    """Returns the label names of a metric family, even if it has no samples yet."""
     copy = deepcopy(family)
     if family.type == "histogram":
         copy.add_metric(["any"] * 9, [("+Inf", 0)], 0)
@@ -66,8 +72,9 @@ def labels_of(family: Metric) -> set[str]:
     return set(copy.samples[-1].labels)
 
 
+@cache
 def exported_names() -> dict[str, Metric]:
-    """Every name that a sample of a node's page can have -> its family."""
+    """Maps every sample name that a node can export to its metric family."""
     names = {}
     for family in Metrics().registry.collect():
         if family.type == "histogram":
@@ -76,17 +83,3 @@ def exported_names() -> dict[str, Metric]:
             suffixes = ["_total"] if family.type == "counter" else [""]
         names.update({family.name + suffix: family for suffix in suffixes})
     return names
-
-
-def promtool() -> str:
-    """Its path. Where it is required (continuous integration) its absence fails the test, elsewhere it skips it."""
-    tools = ROOT / "var" / "tools" / "bin"
-    found = shutil.which("promtool", path=f"{os.environ.get('PATH', '')}{os.pathsep}{tools}")
-    if found is None:
-        reason = (
-            "promtool is missing: run scripts/test-setup.sh (Debian's package prometheus has it)"
-        )
-        if os.environ.get("CI") or os.environ.get("REQUIRE_PROMTOOL"):
-            pytest.fail(reason)
-        pytest.skip(reason)
-    return found

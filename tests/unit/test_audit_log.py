@@ -1,4 +1,4 @@
-"""The audit log's places and its way out: what is lost when a disk is full, a target silent, or the power gone."""
+"""Tests audit log delivery when the disk is full, the target is unresponsive or the power fails."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ from node.runtime.system import SystemClock
 from tests.fakes.waiting import until
 
 
-class Watch:
-    """Observer and Log."""
+class Recorder:
+    """Implements the audit observer and `Log`."""
 
     def __init__(self) -> None:
-        self.dropped, self.said = 0, list[str]()
+        self.dropped, self.events = 0, list[str]()
 
     def audit_dropped(self, n: int) -> None:
         self.dropped += n
@@ -37,18 +37,20 @@ class Watch:
         pass
 
     def warning(self, event: str, **fields: object) -> None:
-        self.said.append(event)
+        self.events.append(event)
 
     info = warning
 
 
-def audit(place: Any, send: Any = None, *, refuses: bool = False) -> tuple[AuditLog, Watch]:
-    watch = Watch()
-    log = AuditLog(place, send, refuses=refuses, clock=SystemClock(), observer=watch, log=watch)
-    return log, watch
+def audit(place: Any, send: Any = None, *, refuses: bool = False) -> tuple[AuditLog, Recorder]:
+    recorder = Recorder()
+    log = AuditLog(
+        place, send, refuses=refuses, clock=SystemClock(), observer=recorder, log=recorder
+    )
+    return log, recorder
 
 
-async def test_lines_go_to_a_file_that_may_be_renamed(tmp_path: Path) -> None:
+async def test_log_file_can_be_rotated(tmp_path: Path) -> None:
     path = tmp_path / "audit.jsonl"
     log, _ = audit(PlainFile(path))
     running = asyncio.ensure_future(log.run())
@@ -63,17 +65,17 @@ async def test_lines_go_to_a_file_that_may_be_renamed(tmp_path: Path) -> None:
     assert (tmp_path / "old").read_bytes() + path.read_bytes() == b"1\n2\n3\n"
 
 
-async def test_what_waits_outlives_the_node_and_arrives_in_order(tmp_path: Path) -> None:
-    log, watch = audit(Outbox(tmp_path), silent)
+async def test_queued_lines_survive_restart_and_arrive_in_order(tmp_path: Path) -> None:
+    log, recorder = audit(Outbox(tmp_path), unreachable)
     running = asyncio.ensure_future(log.run())
     log.note(b"1\n")
-    await until(lambda: watch.said)
+    await until(lambda: recorder.events)
     log.note(b"2\n")
     running.cancel()
     await log.stop()
-    assert watch.said == ["audit log blocked"] and not watch.dropped
+    assert recorder.events == ["audit log blocked"] and not recorder.dropped
     newest = tmp_path / max(os.listdir(tmp_path))
-    newest.write_bytes(newest.read_bytes() + b"half a li")  # the power went
+    newest.write_bytes(newest.read_bytes() + b"half a li")  # a write torn by a power failure
 
     taken: list[bytes] = []
 
@@ -89,11 +91,11 @@ async def test_what_waits_outlives_the_node_and_arrives_in_order(tmp_path: Path)
     assert b"".join(taken).split() == [b"1", b"2", b"3"]
 
 
-async def silent(_lines: bytes) -> None:
-    raise Unavailable("nobody is there")
+async def unreachable(_lines: bytes) -> None:
+    raise Unavailable("connection refused")
 
 
-def test_the_outbox_has_a_bound_and_gives_room_when_it_is_emptied(tmp_path: Path) -> None:
+def test_outbox_is_bounded_and_frees_space_after_delivery(tmp_path: Path) -> None:
     outbox = Outbox(tmp_path, max_bytes=3 * AUDIT_BATCH_BYTES)
     piece = b"x" * (AUDIT_BATCH_BYTES - 1) + b"\n"
     for _ in range(3):
@@ -106,25 +108,25 @@ def test_the_outbox_has_a_bound_and_gives_room_when_it_is_emptied(tmp_path: Path
     outbox.append(b"1\n")
 
 
-async def test_a_disk_that_takes_nothing_keeps_lines_up_to_a_bound(tmp_path: Path) -> None:
-    log, watch = audit(PlainFile(tmp_path / "missing/audit.jsonl"))
+async def test_unwritable_file_buffers_lines_up_to_a_limit(tmp_path: Path) -> None:
+    log, recorder = audit(PlainFile(tmp_path / "missing/audit.jsonl"))
     running = asyncio.ensure_future(log.run())
     line = b"x" * (AUDIT_WAITING_BYTES // 4)
     for _ in range(4):
         log.note(line)
-    await until(lambda: watch.said)
+    await until(lambda: recorder.events)
     assert log.full
     log.note(b"one too many")
-    assert watch.dropped == 1
+    assert recorder.dropped == 1
     (tmp_path / "missing").mkdir()
     await until(lambda: not log.full)
     running.cancel()
     await log.stop()
     assert (tmp_path / "missing/audit.jsonl").read_bytes() == 4 * line
-    assert watch.said == ["audit log blocked", "audit log resumed"]
+    assert recorder.events == ["audit log blocked", "audit log resumed"]
 
 
-async def test_syslog_gets_messages_with_their_length(tmp_path: Path) -> None:
+async def test_syslog_messages_are_length_prefixed(tmp_path: Path) -> None:
     got = asyncio.get_running_loop().create_future()
 
     async def listen(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -144,7 +146,7 @@ async def test_syslog_gets_messages_with_their_length(tmp_path: Path) -> None:
     assert all(each.startswith(b"<110>1 ") for each in found)
 
 
-def test_a_target_that_may_be_silent_needs_an_outbox() -> None:
+def test_remote_target_requires_an_outbox() -> None:
     variables = {
         "HOLDFAST_VOLUMES": "/data/disk1",
         "HOLDFAST_ROOT_USER": "admin",
@@ -161,7 +163,7 @@ def test_a_target_that_may_be_silent_needs_an_outbox() -> None:
 
 
 class Log:
-    """Of node.observe.audit_log.AuditLog what requests see."""
+    """Implements the part of `AuditLog` that the middleware uses."""
 
     refuses = True
 
@@ -172,7 +174,7 @@ class Log:
         self.lines.append(json.loads(line))
 
 
-async def test_a_deed_whose_client_has_gone_has_its_line_and_a_full_log_refuses() -> None:
+async def test_disconnected_request_is_logged_and_full_log_rejects_requests() -> None:
     class App:
         own_paths = frozenset({"/health/live"})
         answered = 0
@@ -222,12 +224,14 @@ async def test_a_deed_whose_client_has_gone_has_its_line_and_a_full_log_refuses(
     )
 )
 @example([("\ud800", 9000), ("\x7f", 9000), ("\U0001f600", 9000), ("\n", 9000)])
-def test_a_line_is_bounded_and_names_what_was_shortened(parts: list[tuple[str, int]]) -> None:
+def test_long_line_is_truncated_and_names_the_truncated_fields(
+    parts: list[tuple[str, int]],
+) -> None:
     path, agent, action, user = (text * count for text, count in parts)
-    deed = present.AuditRecord(
+    entry = present.AuditRecord(
         "t", "n", "c", "GET", path, agent, action=action, on={"UserName": user}
     )
-    line = present.encode_line(deed).removesuffix(b"\n")
+    line = present.encode_line(entry).removesuffix(b"\n")
     assert len(line) <= AUDIT_LINE_BYTES and line.decode("ascii").isprintable()
     record = json.loads(line)
     record["on.UserName"] = record["on"]["UserName"]

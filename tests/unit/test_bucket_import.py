@@ -1,4 +1,4 @@
-"""Buckets get the settings that MinIO exported, by S3's own calls: judged, checked first, and each bucket at once."""
+"""Tests the import of bucket settings from a MinIO export: authorization, validation and unsupported settings."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.fakes.minio_archives import allow, bucket_archive, iam_archive
 
 
 def bucket(**files: str) -> dict[str, str]:
-    """The files of a bucket without versioning and object lock."""
+    """Returns the exported files of a bucket without versioning and object lock."""
     always = minio_archives.bucket()
     del always["versioning.xml"], always["object-lock.xml"]
     return always | {name.replace("__", "."): text for name, text in files.items()}
@@ -37,7 +37,7 @@ RETENTION = (
 OPEN = allow("s3:GetObject", resource="arn:aws:s3:::photos/*")
 OPEN["Statement"][0]["Principal"] = {"AWS": ["*"]}
 TAGS = "<Tagging><TagSet><Tag><Key>team</Key><Value>press</Value></Tag></TagSet></Tagging>"
-WHOLE = bucket_archive(
+ARCHIVE = bucket_archive(
     photos=bucket(policy__json=json.dumps(OPEN), tagging__xml=TAGS, quota__json='{"quota":1024}'),
     docs=bucket(lifecycle__xml=LIFECYCLE),
     vault=minio_archives.bucket(**{"object-lock.xml": RETENTION}),
@@ -45,8 +45,8 @@ WHOLE = bucket_archive(
 
 
 @pytest.fixture(autouse=True)
-def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A loaded machine is no cluster that cannot answer."""
+def long_identity_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Prevents identity timeouts on a busy machine."""
     monkeypatch.setattr(limits, "CONSOLE_IDENTITY_TIMEOUT_S", 60.0)
 
 
@@ -68,9 +68,9 @@ async def settings(console: Console) -> dict[str, dict[str, str]]:
     return {each.name: each.settings for each in await console.store.list_buckets(deadline=1e9)}
 
 
-async def test_buckets_come_with_what_was_set_there_and_no_more() -> None:
+async def test_import_applies_exactly_the_exported_settings() -> None:
     console = Console()
-    dry = await sent(console, WHOLE, dry_run="true")
+    dry = await sent(console, ARCHIVE, dry_run="true")
     assert (dry.json()["lost"], dry.json()["conflicts"]) == ([], [])
     assert dry.json()["done"] == [
         "bucket docs",
@@ -84,17 +84,17 @@ async def test_buckets_come_with_what_was_set_there_and_no_more() -> None:
         "object lock of vault",
     ]
     assert await settings(console) == {}
-    assert (await sent(console, WHOLE)).json() == dry.json()
+    assert (await sent(console, ARCHIVE)).json() == dry.json()
     found = await settings(console)
     assert quota_of(found["photos"]).size_bytes == 1024
     assert "ExpiryUpdatedAt" not in found["docs"]["lifecycle"]
     assert found["vault"][OBJECT_LOCK] and found["vault"][VERSIONING] == "Enabled"
     assert not {VERSIONING, OBJECT_LOCK} & (found["photos"].keys() | found["docs"].keys())
-    assert (await sent(console, WHOLE)).json()["done"] == []
+    assert (await sent(console, ARCHIVE)).json()["done"] == []
 
 
 async def test_an_archive_that_marks_every_bucket_as_locked_needs_a_decision() -> None:
-    """Some MinIO releases write such an archive whatever is set."""
+    """Some MinIO releases write such an archive regardless of the bucket's settings."""
     marked = minio_archives.bucket()
     archive = bucket_archive(
         docs=marked, photos=marked, vault=marked | {"object-lock.xml": RETENTION}
@@ -108,12 +108,12 @@ async def test_an_archive_that_marks_every_bucket_as_locked_needs_a_decision() -
         assert {name for name in found if {VERSIONING, OBJECT_LOCK} <= found[name].keys()} == locked
 
 
-async def test_a_refusal_says_how_many_losses_it_leaves_out() -> None:
+async def test_rejection_counts_the_unlisted_problems() -> None:
     archive = bucket_archive(**{f"bucket{n}": bucket(replication__xml="<a/>") for n in range(23)})
     assert "and 3 more" in (await sent(Console(), archive)).json()["message"]
 
 
-async def test_nothing_changes_where_something_cannot_be_carried_over() -> None:
+async def test_unsupported_setting_blocks_import_unless_partial() -> None:
     console = Console()
     moves = LIFECYCLE.replace("Expiration>", "Transition>").replace(
         "</Days>", "</Days><StorageClass>COLD</StorageClass>"
@@ -131,7 +131,7 @@ async def test_nothing_changes_where_something_cannot_be_carried_over() -> None:
     assert done == ["bucket docs", "tags of docs", "bucket photos"]
 
 
-async def test_rustfs_writes_more_files_and_quotas_that_are_none() -> None:
+async def test_rustfs_export_with_extra_files_and_null_quota() -> None:
     console = Console()
     root = "PublicAccessBlockConfiguration"
     blocked = f"<{root}><BlockPublicPolicy>true</BlockPublicPolicy></{root}>"
@@ -146,26 +146,26 @@ async def test_rustfs_writes_more_files_and_quotas_that_are_none() -> None:
     assert "tables.json of photos" in refused["message"]
 
 
-async def test_a_file_without_content_is_no_bucket_without_a_policy() -> None:
+async def test_empty_policy_file_is_rejected() -> None:
     refused = (await sent(Console(), bucket_archive(photos=bucket(policy__json="\n")))).json()
     assert "policy of photos: policy.json is empty" in refused["message"]
 
 
-async def test_who_imports_may_do_each_call() -> None:
+async def test_import_requires_permission_for_each_operation() -> None:
     console = Console()
     users = iam_archive()
     path, digest = "/admin/v1/identities/import", hashlib.sha256(users).hexdigest()
     assert (await console.signed("POST", path, payload=digest, sends=users)).status_code == 200
     await console.store.create_bucket("photos", "root", deadline=1e9)
-    refused = await sent(console, WHOLE, ("carla", "carla-secret"), dry_run="true")
+    refused = await sent(console, ARCHIVE, ("carla", "carla-secret"), dry_run="true")
     assert refused.status_code == 403
     assert (await settings(console)) == {"photos": {}}
 
 
 @pytest.mark.parametrize(
-    ("archive", "said"),
-    [(WHOLE[:-50], "no whole zip archive"), (iam_archive(), "no settings of buckets")],
+    ("archive", "message"),
+    [(ARCHIVE[:-50], "not a complete zip"), (iam_archive(), "no settings of buckets")],
 )
-async def test_another_archive_is_refused(archive: bytes, said: str) -> None:
+async def test_truncated_or_wrong_archive_is_rejected(archive: bytes, message: str) -> None:
     answer = await sent(Console(), archive)
-    assert answer.status_code == 400 and said in answer.json()["message"]
+    assert answer.status_code == 400 and message in answer.json()["message"]

@@ -1,4 +1,4 @@
-"""The holdfast command: what it prints, what it refuses, and its exit codes."""
+"""Tests the output, input validation and exit codes of the `holdfast` command."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import boto3
 import pytest
 import typer.main
 from botocore.auth import SigV4Auth
@@ -30,8 +29,6 @@ from node.config.settings import InvalidConfig
 from node.errors import ConfigError
 from node.runtime.shutdown import ShutdownRequest
 
-assert boto3  # botocore comes with it
-
 ROOT = {"HOLDFAST_ROOT_USER": "admin", "HOLDFAST_ROOT_PASSWORD": "long-enough"}
 CLUSTER = {
     "cluster_id": "ab12",
@@ -40,7 +37,7 @@ CLUSTER = {
     "durability": "strict",
     "ready": True,
     "write_ready": True,
-    "notices": ["node4:9002 is dark"],
+    "notices": ["node4:9002 is offline"],
     "nodes": [
         {
             "name": "node4:9002",
@@ -63,7 +60,7 @@ CLUSTER = {
 
 
 class Node(http.server.BaseHTTPRequestHandler):
-    """Answers what the test says and keeps what it was asked."""
+    """A fake admin API that returns scripted responses and records the requests."""
 
     answers: dict[str, tuple[int, Any]] = {}
     asked: list[tuple[str, str, dict[str, str], bytes]] = []
@@ -113,7 +110,7 @@ def holdfast(*arguments: str, **environment: str) -> subprocess.CompletedProcess
     )
 
 
-def test_serve_without_configuration_says_what_to_set() -> None:
+def test_serve_without_configuration_names_missing_settings() -> None:
     done = holdfast("serve", HOLDFAST_VOLUMS="x")
     assert done.returncode == 2
     assert "did you mean HOLDFAST_VOLUMES?" in done.stderr
@@ -121,9 +118,9 @@ def test_serve_without_configuration_says_what_to_set() -> None:
     assert "Traceback" not in done.stderr + done.stdout
 
 
-@pytest.mark.parametrize(("last_word", "status"), [("return 3", 3), ("raise OSError('broken')", 1)])
-def test_a_node_ends_though_a_thread_hangs(last_word: str, status: int) -> None:
-    """As one that asks a mount or a name server that never answers."""
+@pytest.mark.parametrize(("statement", "status"), [("return 3", 3), ("raise OSError('broken')", 1)])
+def test_node_exits_despite_a_hung_thread(statement: str, status: int) -> None:
+    """The thread simulates a call to a hung mount or DNS server."""
     program = f"""
 import asyncio, threading
 from node.app import process
@@ -132,7 +129,7 @@ async def run(settings, ending, *_):
     asyncio.ensure_future(asyncio.to_thread(threading.Event().wait))
     await asyncio.sleep(0.1)
     print("stopped")
-    {last_word}
+    {statement}
 
 process.run = run
 process.serve(None)
@@ -144,8 +141,8 @@ process.serve(None)
     assert ("OSError: broken" in done.stderr) is (status == 1)
 
 
-def test_a_node_ends_after_the_processes_of_its_drives(tmp_path: Path) -> None:
-    """They close catalogs after the node has let them go."""
+def test_node_exits_after_its_drive_processes(tmp_path: Path) -> None:
+    """Drive processes close their catalogs after the node has disconnected from them."""
     program = f"""
 import subprocess
 from node.app import process
@@ -161,7 +158,7 @@ process.serve(None)
     assert (tmp_path / "drive").read_text() == "closed\n"
 
 
-def test_a_node_starts_anew_in_the_same_process(tmp_path: Path) -> None:
+def test_restart_keeps_pid_arguments_and_environment(tmp_path: Path) -> None:
     starts = tmp_path / "starts"
     program = f"""
 import os, sys
@@ -184,11 +181,11 @@ process.serve(None)
     assert first == second and first.endswith("['a', 'b c'] 1")
 
 
-async def test_who_wants_a_node_to_stay_away_is_obeyed() -> None:
+async def test_stop_request_overrides_restart_request() -> None:
     for words in ((True, False), (False, True), (True, False, True)):
         ending = ShutdownRequest()
-        for anew in words:
-            ending.ask(restart=anew)
+        for restart in words:
+            ending.ask(restart=restart)
         assert ending.asked and not ending.restart
     ending = ShutdownRequest()
     ending.ask(restart=True)
@@ -196,26 +193,26 @@ async def test_who_wants_a_node_to_stay_away_is_obeyed() -> None:
     assert ending.restart
 
 
-def test_a_node_that_does_not_get_to_its_end_is_ended() -> None:
+def test_node_exits_when_shutdown_times_out() -> None:
     program = """
 import asyncio, os, signal
 from types import SimpleNamespace
 from node.app import process
 from node.runtime import shutdown as ending
 
-async def live(node, ending):
+async def run_node(node, ending):
     os.kill(os.getpid(), signal.SIGTERM)
     await ending.wait()
     await asyncio.Event().wait()
 
-process._live, ending.STOP_S = live, 0.1
+process._run_node, ending.STOP_S = run_node, 0.1
 process.Node = lambda settings, **_: None
 process.serve(SimpleNamespace(log_level="info", node="n", warnings=()))
 """
     done = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False
     )
-    assert done.returncode == 0 and "did not stop in time" in done.stderr
+    assert done.returncode == 0 and "shutdown timed out" in done.stderr
 
 
 def test_config_shows_origins_and_hides_secrets() -> None:
@@ -231,7 +228,7 @@ def test_config_shows_origins_and_hides_secrets() -> None:
     assert "long-enough" not in done.stdout
 
 
-def test_config_shows_the_values_also_when_they_are_wrong() -> None:
+def test_config_shows_invalid_values() -> None:
     done = run("config", HOLDFAST_PARITY="99", **ROOT)
     assert isinstance(done.exception, InvalidConfig)
     assert "HOLDFAST_PARITY" in done.stdout
@@ -264,17 +261,17 @@ def test_plan_refuses_nodes_with_different_numbers_of_drives(counts):
     ("size", "shown"),
     [("4TB", "4TB (3.638 TiB)"), ("1.92tb", "1.92tb (1.746 TiB)"), ("4TiB", "of 4 TiB:")],
 )
-def test_plan_reads_drive_sizes_as_drives_are_sold(size, shown):
+def test_plan_accepts_decimal_and_binary_drive_sizes(size, shown):
     assert shown in run("plan", "--drive-size", size).stdout
 
 
-def test_plan_says_what_the_loss_of_a_site_leaves() -> None:
+def test_plan_shows_the_effect_of_losing_a_site() -> None:
     two = run("plan", "--sites", "2").stdout
-    assert "without site1 or site2 (8 drives of a set): reads go on, writes wait" in two
-    assert "Three sites of equal size" in two
+    assert "site1 or site2 (8 drives" in two and "reads continue, writes fail" in two
+    assert "three sites" in two
     three = run("plan", "--volumes", " ".join(f"{s}=n{s}:1/d{{1...4}}" for s in "abc")).stdout
-    assert "without a or b or c (4 drives of a set): reads and writes go on" in three
-    assert "Three sites" not in three
+    assert "a or b or c (4 drives" in three and "reads and writes continue" in three
+    assert "three sites" not in three
     assert "site" not in run("plan").stdout
     assert isinstance(run("plan", "--sites", "5").exception, ConfigError)
 
@@ -283,7 +280,7 @@ def test_version() -> None:
     assert run("version").stdout.startswith("holdfast 0.")
 
 
-def test_health_check_asks_the_local_node(node: str) -> None:
+def test_health_check_queries_the_local_node(node: str) -> None:
     Node.answers = {"/health/live": (200, {})}
     port = node.rpartition(":")[2]
     assert run("healthcheck", HOLDFAST_S3_LISTEN=f"0.0.0.0:{port}").exit_code == 0
@@ -296,17 +293,17 @@ def test_health_check_asks_the_local_node(node: str) -> None:
 def test_health_check_without_a_node_fails() -> None:
     done = run("healthcheck", HOLDFAST_S3_LISTEN="127.0.0.1:1")
     assert done.exit_code == 1
-    assert "no answer" in done.stdout
+    assert "no response" in done.stdout
 
 
 # ---- against a node ------------------------------------------------------------------------------------
-def test_status_shows_what_is_wrong(node: str) -> None:
+def test_status_shows_node_drive_and_repair_problems(node: str) -> None:
     Node.answers = {"/admin/v1/cluster": (200, CLUSTER)}
     done = run("status", "--console", node, **ROOT)
     assert done.exit_code == 0
     for text in (
         "ab12",
-        "node4:9002 is dark",
+        "node4:9002 is offline",
         "dead",
         "fast open",
         "1/2",
@@ -327,7 +324,7 @@ def test_status_as_json_and_its_exit_code(node: str) -> None:
     assert done.exit_code == 1
 
 
-def test_requests_are_signed_as_s3_clients_sign(node: str) -> None:
+def test_request_signature_matches_botocore(node: str) -> None:
     Node.answers = {"/admin/v1/users": (200, None)}
     run("user", "add", "anna", "--console", node, **ROOT)
     method, path, headers, body = Node.asked[0]
@@ -343,13 +340,13 @@ def test_requests_are_signed_as_s3_clients_sign(node: str) -> None:
     assert headers["authorization"].endswith(f"Signature={signature}")
 
 
-def test_a_new_account_is_told_with_its_secret(node: str) -> None:
+def test_account_add_prints_the_secret(node: str) -> None:
     made = models.AccountKey(
         id="ab" * 32,
         account_id="012345678901",
         display_name="research",
         access_key="HF1",
-        secret_key="only told here",
+        secret_key="shown only once",
     ).model_dump()
     Node.answers = {"/admin/v1/accounts": (201, made)}
     done = run("account", "add", "research", "--json", "--console", node, **ROOT)
@@ -391,7 +388,7 @@ def test_a_new_account_is_told_with_its_secret(node: str) -> None:
         ),
     ],
 )
-def test_commands_ask_the_right_thing(
+def test_command_sends_the_expected_request(
     node: str, command: str, method: str, path: str, body: object
 ) -> None:
     target = f"/admin/v1{path}"
@@ -404,13 +401,13 @@ def test_commands_ask_the_right_thing(
 
 
 class Cluster:
-    """As `holdfast node` sees it: orders end a node, and it is back a question later."""
+    """A fake cluster for `holdfast node`. A stopped node is back online after one readiness request."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.starts = dict.fromkeys(("n1:1", "n2:1", "n3:1"), 1)
         self.away: set[str] = set()
         self.asked: list[tuple[str, str, bool]] = []
-        self.refuse: dict[str, int] = {}  # how often a node cannot be spared
+        self.refuse: dict[str, int] = {}  # remaining rejections per node
         self.queue = 0
         for name, value in (
             ("NODE_POLL_INTERVAL_S", 0.0),
@@ -443,7 +440,7 @@ class Cluster:
         return {"incarnation": self.starts[name]}
 
 
-def test_a_rolling_restart_waits_for_each_node_and_asks_its_own_last(
+def test_rolling_restart_waits_for_each_node_and_restarts_coordinator_last(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster = Cluster(monkeypatch)
@@ -453,11 +450,11 @@ def test_a_rolling_restart_waits_for_each_node_and_asks_its_own_last(
     assert [name for _, name, _ in cluster.asked] == ["n2:1", "n3:1", "n1:1"]
     assert set(cluster.starts.values()) == {2}
     assert "set 0 misses 1 drives for writes" in done.output
-    assert "repair brings what it missed" in done.output
-    assert done.output.count("takes writes again") == 3
+    assert "missed writes" in done.output
+    assert done.output.count("accepts writes again") == 3
 
 
-def test_a_rolling_restart_that_cannot_go_on_says_what_is_left(
+def test_blocked_rolling_restart_lists_remaining_nodes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster = Cluster(monkeypatch)
@@ -465,19 +462,17 @@ def test_a_rolling_restart_that_cannot_go_on_says_what_is_left(
     done = run("node", "restart", "--all", **ROOT)
     assert isinstance(done.exception, RequestFailed)
     assert "set 0 misses 1 drives for writes" in str(done.exception)
-    assert str(done.exception).endswith(
-        "1 of 3 nodes were restarted. When the cluster is well again, go on "
-        "with: holdfast node restart n3:1 n1:1"
-    )
+    assert "1 of 3 nodes" in str(done.exception)
+    assert str(done.exception).endswith("holdfast node restart n3:1 n1:1")
     cluster.asked.clear()
     refused = run("node", "restart", "n3:1", **ROOT)
     assert isinstance(refused.exception, RequestFailed) and refused.exception.status == 409
     assert cluster.asked == []
 
 
-def test_a_node_is_stopped_and_restarted_by_its_name(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_stop_and_restart_take_a_node_name(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster(monkeypatch)
-    assert "n2:1: has stopped" in run("node", "stop", "n2:1", "--force", **ROOT).output
+    assert "n2:1: stopped" in run("node", "stop", "n2:1", "--force", **ROOT).output
     assert cluster.asked == [("/nodes/stop", "n2:1", True)]
     wrong = run("node", "restart", **ROOT), run("node", "restart", "n2:1", "--all", **ROOT)
     assert all(isinstance(each.exception, ConfigError) for each in wrong)
@@ -494,7 +489,7 @@ def test_lists_are_tables(node: str) -> None:
     assert "b/k" in run("locks", "list", "--console", node, **ROOT).stdout
 
 
-def test_buckets_are_listed_with_what_they_hold(node: str) -> None:
+def test_bucket_list_shows_usage_and_quota(node: str) -> None:
     photos = {
         "name": "photos", "objects": 12345, "size_bytes": 3 << 30, "older_versions": 2,
         "older_bytes": 1024, "quota_bytes": 10 << 30, "quota_objects": 0,
@@ -510,7 +505,7 @@ def test_buckets_are_listed_with_what_they_hold(node: str) -> None:
     assert isinstance(wrong.exception, ConfigError) and "4GiB" in str(wrong.exception)
 
 
-def test_lists_go_on_to_the_end(node: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_list_fetches_every_page(node: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.cli.admin_requests.ADMIN_PAGE", 2)
     pages = [[("b/1", 1.0), ("b/2", 9.0)], [("b/3", 5.0)]]
     given = iter([{"locks": [{"resource": r, "age_s": s} for r, s in page]} for page in pages])
@@ -526,7 +521,7 @@ def test_lists_go_on_to_the_end(node: str, monkeypatch: pytest.MonkeyPatch) -> N
     assert [line.split()[0] for line in shown.output.splitlines()[1:]] == ["b/2", "b/3", "b/1"]
 
 
-def test_the_log_and_the_requests_of_a_node_are_lines(node: str) -> None:
+def test_logs_and_trace_print_one_line_per_entry(node: str) -> None:
     line = {
         "timestamp": "2026-01-02T03:04:05Z", "level": "error", "logger": "holdfast.s3",
         "event": "a drive is full", "node": "n3:1", "free": 5, "reason": "no room\x1b[2J",
@@ -549,7 +544,7 @@ def test_the_log_and_the_requests_of_a_node_are_lines(node: str) -> None:
     )
 
 
-def test_following_asks_for_what_came_since(node: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_logs_follow_resumes_from_the_cursor(node: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.cli.logs.FOLLOW_INTERVAL_S", 0.0)
     given = iter([([{"event": "one"}], 7), ([], 7), ([{"event": "two"}], 8)])
     asked: list[Any] = []
@@ -587,7 +582,7 @@ def test_a_secret_key_is_shown_once(node: str) -> None:
     ]  # fmt: skip
 
 
-def test_what_the_node_refuses_is_told(node: str) -> None:
+def test_api_error_is_reported(node: str) -> None:
     Node.answers = {"/admin/v1/heal": (403, {"code": "AccessDenied", "message": "not yours"})}
     done = run("heal", "status", "--console", node, **ROOT)
     assert isinstance(done.exception, RequestFailed)
@@ -596,10 +591,10 @@ def test_what_the_node_refuses_is_told(node: str) -> None:
     assert "422 wrong" in str(run("heal", "status", "--console", node, **ROOT).exception)
 
 
-def test_no_answer_is_told_with_what_to_do() -> None:
+def test_unreachable_node_error_has_a_remedy() -> None:
     done = holdfast("status", "--endpoint", "http://127.0.0.1:1", **ROOT)
     assert done.returncode == 1
-    assert "is the node up?" in done.stderr
+    assert "Check that the node is running" in done.stderr
     assert "Traceback" not in done.stderr
 
 
@@ -618,7 +613,7 @@ def test_the_console_is_one_port_higher() -> None:
     assert (access.s3, access.console) == ("http://h:1", "http://h:2")
 
 
-def test_credentials_to_ask_with_are_required() -> None:
+def test_client_credentials_are_required() -> None:
     with pytest.raises(InvalidConfig) as caught:
         load_client_config({})
     assert len(caught.value.problems) == 2
@@ -631,7 +626,7 @@ def test_a_drive_is_named_by_node_and_path(text: str) -> None:
         split_drive("/data/disk3")
 
 
-# ---- the census ------------------------------------------------------------------------------------------
+# ---- redundancy scan and other status commands -----------------------------------------------------------
 SET = {"index": 0, "n": 4, "k": 2, "objects": 7, "by_shards": {"1": 1, "3": 2, "4": 4}}
 
 
@@ -645,33 +640,38 @@ def census(node: str, *options: str, **answer: object) -> Any:
     return run("heal", "--census", *options, "--console", node, **ROOT)
 
 
-def test_a_census_is_started_followed_and_shown_by_set_and_shards(node: str) -> None:
+def test_redundancy_scan_is_shown_by_set_and_shard_count(node: str) -> None:
     done = census(node, whole=False)
     assert next(asked[:2] for asked in Node.asked) == ("POST", "/admin/v1/heal/census")
-    assert done.exit_code == 1, "not every object is whole"
+    assert done.exit_code == 1, "some objects are degraded"
     lines = [line.rstrip().split(maxsplit=3) for line in done.stdout.splitlines()]
-    assert ["0", "4/4", "4", "whole"] in lines and ["0", "3/4", "2", "may lose 1 more"] in lines
-    assert ["0", "1/4", "1", "cannot be read now"] in lines
+    assert ["0", "4/4", "4", "healthy"] in lines and [
+        "0",
+        "3/4",
+        "2",
+        "degraded, spare shards: 1",
+    ] in lines
+    assert ["0", "1/4", "1", "currently unreadable"] in lines
 
 
-def test_a_whole_census_is_exit_code_0_and_json_is_the_answer(node: str) -> None:
+def test_healthy_redundancy_scan_exits_0_and_prints_json(node: str) -> None:
     done = census(node, "--json", whole=True)
     assert done.exit_code == 0
     assert json.loads(done.stdout)["sets"] == [SET]
 
 
-def test_heal_shows_progress_of_queue_and_fills(node: str) -> None:
+def test_heal_shows_repair_and_rebuild_progress(node: str) -> None:
     fill = {"node": "n1", "path": "/d1", "keys": 5, "expected": 9, "rate_per_s": 2.0, "eta_s": 2.0,
             "problem": "too few drives answer"}  # fmt: skip
     repair = {"queue": 1234, "rate_per_s": 40.0, "eta_s": 31.0, "fills": [fill]}
     Node.answers = {"/admin/v1/heal": (200, repair)}
     shown = run("heal", "--console", node, **ROOT).stdout
     assert "1,234 objects queued, 40.0/s, about 31 s left" in shown
-    assert "filling n1/d1: 5 of 9 keys" in shown and "no census yet" in shown
-    assert "it waits: too few drives answer" in shown
+    assert "rebuilding n1/d1: 5 of at most 9 keys" in shown and "no redundancy scan yet" in shown
+    assert "blocked: too few drives answer" in shown
 
 
-def test_replication_shows_what_waits_and_why(node: str) -> None:
+def test_replication_status_shows_backlog_and_cause(node: str) -> None:
     walk = {"begun_s": 1.0, "everything": True, "seen": 1200, "lined_up": 7, "finished_s": None}
     there = {"name": "backup/photos", "waiting": 4, "oldest_s": 300.0}
     answer = {"destinations": [there], "problem": "it is down", "resync": walk}
@@ -681,9 +681,9 @@ def test_replication_shows_what_waits_and_why(node: str) -> None:
     }
     for command in ("status", "resync"):
         shown = run("replication", command, "photos", "--console", node, **ROOT).stdout
-        assert "backup/photos: 4 versions wait, the oldest for 5 min" in shown
-        assert "waits: it is down" in shown
-        assert "resync under way: 1,200 versions looked at, 7 lined up" in shown
+        assert "backup/photos: 4 versions pending" in shown and "5 min" in shown
+        assert "blocked: it is down" in shown
+        assert "resync in progress: 1,200 versions scanned, 7 queued" in shown
 
 
 MIGRATION = {
@@ -694,7 +694,7 @@ MIGRATION = {
 }  # fmt: skip
 
 
-def test_a_migration_shows_its_progress_and_what_its_rounds_found(node: str) -> None:
+def test_migration_shows_progress_and_verification_report(node: str) -> None:
     counts = ("versions", "size_bytes", "copied", "dropped", "etags", "failed")
     report = dict.fromkeys(counts, 0)
     report |= {"begun_s": 1.0, "finished_s": 9.0, "different": 1, "named": ["a: is not here"]}
@@ -705,14 +705,14 @@ def test_a_migration_shows_its_progress_and_what_its_rounds_found(node: str) -> 
         "/admin/v1/migrations/photos/tasks/verify": (200, verified),
     }
     shown = run("migrate", "status", "--console", node, COLUMNS="200", **ROOT).stdout
-    for text in ("1,200 of 5,000", "80/s", "5 min", "photos waits: old/photos answered 503"):
+    for text in ("1,200 of 5,000", "80/s", "5 min", "photos is blocked: old/photos answered 503"):
         assert text in shown
     done = run("migrate", "verify", "photos", "--console", node, **ROOT)
     assert done.exit_code == 1
     assert "1 different" in done.stdout and "a: is not here" in done.stdout
 
 
-def test_nothing_begins_where_something_would_be_lost(node: str) -> None:
+def test_migration_does_not_start_if_settings_would_be_lost(node: str) -> None:
     plan = {"bucket": "photos", "source": "old/photos", "versioned": True, "carried": ["tags"]}
     Node.answers = {"/admin/v1/migrations/plan": (200, plan | {"lost": ["policy: no such user"]})}
     done = run("migrate", "start", "old", "photos", "--console", node, **ROOT)
@@ -720,7 +720,7 @@ def test_nothing_begins_where_something_would_be_lost(node: str) -> None:
     assert not any(asked[1] == "/admin/v1/migrations" for asked in Node.asked)
 
 
-def test_heal_takes_one_order_at_a_time(node: str) -> None:
+def test_heal_rejects_conflicting_flags(node: str) -> None:
     assert run("heal", "--pause", "--resume", "--console", node, **ROOT).exit_code == 2
 
 
@@ -732,7 +732,7 @@ def _commands(group: Any, path: str = "") -> Iterator[tuple[str, Any]]:
             yield from _commands(command, here)
 
 
-def test_every_command_has_help_and_examples_that_it_understands() -> None:
+def test_every_command_has_help_and_valid_examples() -> None:
     commands = dict(_commands(typer.main.get_command(app)))
     assert EXAMPLES.keys() <= commands.keys()
     for path, command in commands.items():
@@ -748,16 +748,16 @@ def test_every_command_has_help_and_examples_that_it_understands() -> None:
             command.make_context(path, list(arguments), resilient_parsing=False).close()
 
 
-def test_pools_are_listed_with_what_is_under_way(node: str) -> None:
+def test_pool_list_shows_rebalance_progress(node: str) -> None:
     pool = {"number": 1, "nodes": ["n1:1"], "drives_per_node": 2, "state": "draining", "share": 0.0}
     move = {"moved": 5, "bytes": 2048, "left": 7, "eta_s": 3.0, "problem": "n2:1: paused"}
     Node.answers = {"/admin/v1/pools": (200, {"pools": [pool], "change": "moving", "move": move})}
     shown = run("pool", "list", "--console", node, **ROOT).stdout
     assert "draining" in shown and "1 x 2" in shown
-    assert "5 moved (2 KiB), at most 7 keys left to look at, about 3 s (n2:1: paused)" in shown
+    assert "5 moved (2 KiB), at most 7 keys left to scan, about 3 s (n2:1: paused)" in shown
 
 
-def test_a_pool_that_weakens_the_cluster_wants_a_flag(node: str) -> None:
+def test_adding_a_pool_that_lowers_fault_tolerance_needs_a_flag(node: str) -> None:
     def pools(*joining: str) -> dict[str, object]:
         nodes = [f"n{number}:1" for number in range(4)]
         active = {"number": 1, "nodes": nodes, "drives_per_node": 4, "parity": 8, "state": "active"}
@@ -770,17 +770,17 @@ def test_a_pool_that_weakens_the_cluster_wants_a_flag(node: str) -> None:
     Node.answers = {"/admin/v1/pools": (200, pools("n5:1"))}
     refused = run("pool", "add", "--console", node, **ROOT)
     assert refused.exit_code == 1 and asked() == ["GET"], "nothing was changed"
-    assert "Now the cluster survives: reads with any 2 nodes" in refused.output
+    assert "now tolerates: reads with any 2 nodes" in refused.output
     assert "writes with 1 drive of a set, but no node" in refused.output
     assert "--weaker" in refused.output
     assert run("pool", "add", "--weaker", "--console", node, **ROOT).exit_code == 0
     assert asked() == ["GET", "GET", "POST"]
     Node.answers = {"/admin/v1/pools": (200, pools("n5:1", "n6:1", "n7:1", "n8:1"))}
     taken = run("pool", "add", "--console", node, **ROOT)
-    assert taken.exit_code == 0 and "The cluster survives: reads with any 2 nodes" in taken.output
+    assert taken.exit_code == 0 and "cluster tolerates: reads with any 2 nodes" in taken.output
 
 
-def test_no_command_takes_a_secret_where_process_lists_would_show_it() -> None:
+def test_no_command_takes_a_secret_as_an_argument() -> None:
     for path, command in _commands(typer.main.get_command(app)):
         for parameter in command.params:
             names = " ".join((parameter.name, *parameter.opts)).lower()

@@ -1,4 +1,4 @@
-"""`holdfast dev`: credentials, the nodes' environments, and the life of their processes."""
+"""Tests `holdfast dev`: credentials, the nodes' environments and process supervision."""
 
 from __future__ import annotations
 
@@ -39,10 +39,10 @@ DYING = "import sys; print('the reason why'); sys.exit(7)"
 
 
 async def printed(capsys: pytest.CaptureFixture[str], words: str) -> str:
-    """All that the real processes say until these words."""
-    said: list[str] = []
-    await until(lambda: said.append(capsys.readouterr().out) or words in "".join(said), 90)
-    return "".join(said)
+    """Waits until the output contains `words` and returns it."""
+    output: list[str] = []
+    await until(lambda: output.append(capsys.readouterr().out) or words in "".join(output), 90)
+    return "".join(output)
 
 
 def members_in(directory: Path, nodes: int, **changes: object) -> tuple[Member, ...]:
@@ -56,10 +56,10 @@ def members_in(directory: Path, nodes: int, **changes: object) -> tuple[Member, 
     return members
 
 
-def test_nodes_may_stand_at_several_sites(tmp_path: Path) -> None:
+def test_nodes_can_be_spread_over_sites(tmp_path: Path) -> None:
     settings = load({}, members_in(tmp_path, 4, sites=2)[0].environment)
     assert settings.pools[0].sites == ("site1", "site1", "site2", "site2")
-    with pytest.raises(ConfigError, match="3 sites need as many nodes"):
+    with pytest.raises(ConfigError, match="at least 3 nodes"):
         members_in(tmp_path, 2, sites=3)
 
 
@@ -71,12 +71,12 @@ def test_credentials_are_made_once_and_kept_private(tmp_path: Path) -> None:
     assert len(first.password) >= 16
 
 
-def test_credentials_of_the_environment_count(tmp_path: Path) -> None:
+def test_environment_overrides_stored_credentials(tmp_path: Path) -> None:
     kept = choose_credentials(tmp_path, {})
     environ = {"HOLDFAST_ROOT_USER": "anna", "HOLDFAST_ROOT_PASSWORD": "my-password"}
     given = choose_credentials(tmp_path, environ)
     assert (given.user, given.password) == ("anna", "my-password")
-    assert given.cluster_secret == kept.cluster_secret  # else identities could not be read
+    assert given.cluster_secret == kept.cluster_secret  # or identities would be unreadable
     assert choose_credentials(tmp_path, {}) == kept
     assert "my-password" not in (tmp_path / "credentials.json").read_text()
     with pytest.raises(InvalidConfig, match="at least 8"):
@@ -86,7 +86,7 @@ def test_credentials_of_the_environment_count(tmp_path: Path) -> None:
         choose_credentials(tmp_path, {})
 
 
-def test_every_node_has_a_configuration_of_its_own(tmp_path: Path) -> None:
+def test_each_node_gets_its_own_ports_and_drives(tmp_path: Path) -> None:
     members = members_in(
         tmp_path, 4, base_port=9000, parity=2, durability="relaxed",
         environ={"PATH": "/bin", "HOLDFAST_REGION": "eu", "HOLDFAST_S3_LISTEN": "1.2.3.4:5"},
@@ -101,7 +101,7 @@ def test_every_node_has_a_configuration_of_its_own(tmp_path: Path) -> None:
     assert members[3].environment["PATH"] == "/bin"
 
 
-def test_what_a_user_has_set_is_passed_on_or_named_as_ignored(tmp_path: Path) -> None:
+def test_user_settings_are_forwarded_or_reported_as_ignored(tmp_path: Path) -> None:
     webhooks = tmp_path / "webhooks"
     webhooks.write_text("audit=https://example.org/hook\n")
     config = tmp_path / "holdfast.toml"
@@ -125,13 +125,13 @@ def test_what_a_user_has_set_is_passed_on_or_named_as_ignored(tmp_path: Path) ->
     assert len(dev.ignored(one_node)) == 3
 
 
-def test_every_setting_is_followed_or_named(tmp_path: Path) -> None:
-    """A new option is passed on by itself; what is not has its reason."""
+def test_ignored_and_unforwarded_settings_exist_and_are_disjoint(tmp_path: Path) -> None:
+    """New options are forwarded automatically; each exception needs a reason."""
     assert dev.IGNORED.keys() | set(dev.NOT_FORWARDED) < BY_NAME.keys()
     assert not dev.IGNORED.keys() & set(dev.NOT_FORWARDED)
 
 
-def test_a_cluster_made_with_other_numbers_says_which(tmp_path: Path) -> None:
+def test_topology_mismatch_names_the_original_flags(tmp_path: Path) -> None:
     nodes = ("127.0.0.1:9002", "127.0.0.1:9012")
     pool = new_pool(
         nodes=nodes, drives_per_node=2, parity=2, drive_ids=tuple(map(_drive, range(4)))
@@ -139,13 +139,13 @@ def test_a_cluster_made_with_other_numbers_says_which(tmp_path: Path) -> None:
     made = new_format(
         cluster_id=_drive(9), pool=pool, durability="strict", created="2026-01-01T00:00:00Z"
     )
-    dev.check_topology(tmp_path, 4, 4, 19000)  # there is none yet
+    dev.check_topology(tmp_path, 4, 4, 19000)  # no cluster exists yet
     drive = tmp_path / "node1" / "disk1"
     drive.mkdir(parents=True)
     (drive / "format.json").write_bytes(encode_format(made))
     dev.check_topology(tmp_path, 2, 2, 9000)
     for asked in ((2, 2, 19000), (4, 2, 9000), (2, 4, 9000)):
-        with pytest.raises(ConfigError, match="made with --nodes 2 --drives 2 --base-port 9000"):
+        with pytest.raises(ConfigError, match="--nodes 2 --drives 2 --base-port 9000"):
             dev.check_topology(tmp_path, *asked)
 
 
@@ -158,22 +158,22 @@ def test_a_wrong_geometry_is_refused_before_anything_starts(tmp_path: Path) -> N
         members_in(tmp_path, 4, parity=5)
 
 
-async def test_it_gets_ready_tells_so_and_stops_when_told(
+async def test_cluster_reports_ready_and_stops_on_sigterm(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     members = members_in(tmp_path, 2)
     cluster = LocalCluster(members, CREDENTIALS, (sys.executable, "-c", ANSWERING))
     running = asyncio.create_task(cluster.run())
-    said = await printed(capsys, "\nready\n")
-    assert members[1].s3 in said
-    assert "aws s3 mb s3://demo" in said
-    assert "boto3.client" in said
+    output = await printed(capsys, "\nready\n")
+    assert members[1].s3 in output
+    assert "aws s3 mb s3://demo" in output
+    assert "boto3.client" in output
     os.kill(os.getpid(), signal.SIGTERM)
     assert await running == 0
     assert all(process.returncode is not None for process in cluster.processes)
 
 
-async def test_a_node_that_dies_is_reported_and_ends_the_others(
+async def test_crashed_node_is_reported_and_stops_the_cluster(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     members = members_in(tmp_path, 2)
@@ -181,10 +181,10 @@ async def test_a_node_that_dies_is_reported_and_ends_the_others(
     script = f"import os\nexec({ANSWERING!r} if os.environ['HOLDFAST_S3_LISTEN'] == {first!r} else {DYING!r})"
     cluster = LocalCluster(members, CREDENTIALS, (sys.executable, "-c", script))
     assert await cluster.run() == 1
-    said = capsys.readouterr().out
-    assert "ended with exit code 7" in said
-    assert "the reason why" in said
-    assert "\nready\n" not in said
+    output = capsys.readouterr().out
+    assert "with code 7" in output
+    assert "the reason why" in output
+    assert "\nready\n" not in output
     assert all(process.returncode is not None for process in cluster.processes)
 
 
@@ -217,7 +217,7 @@ def test_taken_ports_are_named() -> None:
 
 def test_a_second_cluster_in_the_same_directory_is_refused(tmp_path: Path) -> None:
     held = dev.lock_directory(tmp_path)
-    with pytest.raises(ConfigError, match="is running in"):
+    with pytest.raises(ConfigError, match="already running"):
         dev.lock_directory(tmp_path)
     held.close()
     dev.lock_directory(tmp_path).close()

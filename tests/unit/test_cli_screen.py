@@ -1,4 +1,4 @@
-"""What commands print where there is no wide Unicode terminal, and where they import from."""
+"""Tests CLI output on pipes and on narrow or ASCII terminals, and the CLI's import path."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_status_names_the_command_for_an_unformatted_drive(node: str) -> None:
     assert "drive accept" not in run("status", "--console", node, **ROOT).stdout
 
 
-def test_names_are_no_markup_and_no_emoji(node: str) -> None:
+def test_names_are_not_interpreted_as_markup_or_emoji(node: str) -> None:
     names = ["[bold]anna[/]", "arn:key:x", "jörg"]
     rows = [{"name": name, "enabled": True, "policies": [], "keys": []} for name in names]
     Node.answers = {"/admin/v1/users": (200, {"users": rows})}
@@ -49,7 +49,7 @@ def test_names_are_no_markup_and_no_emoji(node: str) -> None:
     assert [line.split()[0] for line in shown.splitlines()[1:]] == names
 
 
-def test_a_plain_terminal_gets_characters_that_it_has(node: str) -> None:
+def test_ascii_terminal_gets_escaped_characters(node: str) -> None:
     rows = [{"name": "jörg…", "enabled": True, "policies": [], "keys": []}]
     Node.answers = {"/admin/v1/users": (200, {"users": rows})}
     done = holdfast("user", "list", "--console", node, **ROOT, **ASCII)
@@ -57,7 +57,7 @@ def test_a_plain_terminal_gets_characters_that_it_has(node: str) -> None:
     assert "j\\xf6rg\\u2026" in done.stdout
 
 
-def test_a_narrow_plain_terminal_folds_and_loses_nothing(node: str) -> None:
+def test_narrow_terminal_wraps_without_truncating(node: str) -> None:
     Node.answers = {"/admin/v1/cluster": (200, cluster_with(state="online"))}
     ours, theirs = pty.openpty()
     clean = {n: v for n, v in os.environ.items() if not n.startswith("HOLDFAST_")}
@@ -65,15 +65,17 @@ def test_a_narrow_plain_terminal_folds_and_loses_nothing(node: str) -> None:
     environment = {**clean, **ROOT, **ASCII, "COLUMNS": "60", "TERM": "dumb"}
     process = subprocess.Popen(command, stdout=theirs, stderr=theirs, env=environment)
     os.close(theirs)
-    said = b""
+    output = b""
     try:
         while data := os.read(ours, 4096):
-            said += data
+            output += data
     except OSError:
         pass  # the other end was closed
     os.close(ours)
-    assert process.wait(60) == 0, said
-    assert LONG in b"".join(line.split()[0] for line in said.splitlines() if line.split()).decode()
+    assert process.wait(60) == 0, output
+    assert (
+        LONG in b"".join(line.split()[0] for line in output.splitlines() if line.split()).decode()
+    )
 
 
 @pytest.mark.parametrize("command", [dev.NODE_COMMAND, environments.SERVE])
@@ -88,8 +90,8 @@ def test_nothing_is_imported_from_the_current_folder(tmp_path: Path, command: li
     assert done.returncode == 2
 
 
-def test_the_version_is_asked_for_as_everywhere() -> None:
-    told = run("--version")
-    assert told.exit_code == 0
-    assert told.stdout == run("version").stdout
-    assert told.stdout.startswith("holdfast 0.")
+def test_version_flag_matches_version_command() -> None:
+    result = run("--version")
+    assert result.exit_code == 0
+    assert result.stdout == run("version").stdout
+    assert result.stdout.startswith("holdfast 0.")

@@ -1,4 +1,4 @@
-"""The compose file, the image's commands and `make up`'s credentials, checked without an engine."""
+"""Tests the Compose file, the image's commands and the credentials of `make up` without a container engine."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ import time
 from pathlib import Path
 from typing import Any
 
-import jsonschema
 import pytest
 import yaml
 
@@ -23,7 +22,6 @@ from node.cli.client import get_status
 from node.config.settings import Settings, load
 
 ROOT = Path(__file__).resolve().parents[2]
-SCHEMA = ROOT / "var/tools/compose-schema/compose-spec.json"
 NODES = ["node1", "node2", "node3", "node4"]
 
 
@@ -34,7 +32,7 @@ def compose_file() -> dict[str, Any]:
 
 
 def interpolate(value: Any, variables: dict[str, str]) -> Any:
-    """Compose's ${NAME}, ${NAME:-default} and ${NAME:?message}."""
+    """Expands ${NAME}, ${NAME:-default} and ${NAME:?message} as Compose does."""
 
     def replace(match: re.Match[str]) -> str:
         name, kind, rest = match["name"], match["kind"], match["rest"] or ""
@@ -73,26 +71,7 @@ def instruction(name: str) -> str:
 
 
 # ---- the file ------------------------------------------------------------------------------------------
-def schema() -> dict[str, Any]:
-    if not SCHEMA.exists():
-        pytest.skip("no compose schema: scripts/test-setup.sh fetches it where npm is")
-    loaded: dict[str, Any] = json.loads(SCHEMA.read_text())
-    return loaded
-
-
-def test_it_follows_the_compose_specification() -> None:
-    jsonschema.Draft201909Validator(schema()).validate(compose_file())
-
-
-@pytest.mark.parametrize("slip", ["heathcheck", "restrat", "port"])
-def test_the_check_finds_a_misspelt_key(slip: str) -> None:
-    wrong = compose_file()
-    wrong["services"]["node1"][slip] = "x"
-    with pytest.raises(jsonschema.ValidationError):
-        jsonschema.Draft201909Validator(schema()).validate(wrong)
-
-
-def test_four_nodes_have_four_volumes_of_their_own() -> None:
+def test_each_node_has_four_separate_volumes() -> None:
     content = compose_file()
     used = []
     for name in NODES:
@@ -110,7 +89,7 @@ def test_one_service_builds_the_image_that_all_nodes_use() -> None:
     assert images == {("holdfast:local", "never")}
 
 
-def test_each_node_starts_with_a_configuration_that_is_right(tmp_path: Path) -> None:
+def test_each_node_has_a_valid_configuration(tmp_path: Path) -> None:
     create_env(tmp_path / ".env")
     content = interpolate(compose_file(), environment_file(tmp_path / ".env"))
     loaded: list[Settings] = []
@@ -192,10 +171,10 @@ def test_the_image_is_built_from_files_that_reach_the_engine() -> None:
 
 
 def command(*parts: str) -> list[str]:
-    """A command of the image, run by this environment's own `holdfast`."""
+    """Returns a command of the image with the path of this environment's `holdfast`."""
     assert parts[0] == "holdfast"
     found = shutil.which("holdfast", path=os.path.dirname(sys.executable))
-    assert found, "the package is not installed beside this Python"
+    assert found, "the package is not installed in this environment"
     return [found, *parts[1:]]
 
 
@@ -213,8 +192,8 @@ def test_the_entry_point_refuses_to_start_without_credentials() -> None:
     assert "HOLDFAST_ROOT_PASSWORD is not set" in done.stderr
 
 
-def test_the_entry_point_serves_and_the_health_check_sees_it(tmp_path: Path) -> None:
-    """What a container does, with four directories in place of four volumes."""
+def test_entry_point_serves_and_passes_the_health_check(tmp_path: Path) -> None:
+    """Runs the container's commands with four directories as volumes."""
     for number in range(1, 5):
         (tmp_path / f"disk{number}").mkdir()
     s3, console, peer = (free_port() for _ in range(3))

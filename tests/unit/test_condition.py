@@ -1,18 +1,18 @@
-"""Slow and failing drives are told from busy ones; and the predictor keeps what docs say of it."""
+"""Tests the detection of slow and failing drives, and the documented accuracy of failure prediction."""
 
 from __future__ import annotations
 
 from bench.prediction import evaluate
 from node.observe.condition import WARMUP_WINDOWS, WINDOW_S, Avoidance, ConditionGroup
 from node.observe.metrics import Metrics
-from tests.unit.test_metrics import HandClock
+from tests.unit.test_metrics import ManualClock
 
 HOUR = int(3600 / WINDOW_S)
 DRIVES = ["a", "b", "c", "d"]
 
 
 def play(group: ConditionGroup, windows: int, load: float = 1.0, **slower: float) -> None:
-    """Each drive takes 4 ms, times the load, times its own factor."""
+    """Simulates drives whose latency is 4 ms times the load times their own factor."""
     for _ in range(windows):
         for name in DRIVES:
             group.took(name, 0.004 * load * slower.get(name, 1.0), 0.0)
@@ -25,7 +25,7 @@ def settled() -> ConditionGroup:
     return group
 
 
-def test_load_on_all_is_nobodys_fault() -> None:
+def test_uniform_load_penalizes_no_drive() -> None:
     group = settled()
     play(group, 2 * HOUR, load=50)
     assert {m.step for m in group.members.values()} == {Avoidance.PREFERRED}
@@ -44,7 +44,7 @@ def test_a_slow_drive_is_avoided_step_by_step_and_preferred_again() -> None:
     assert group.members["c"].step is Avoidance.PREFERRED
 
 
-def test_a_hiccup_predicts_nothing_and_hours_of_slowness_do() -> None:
+def test_only_sustained_slowness_predicts_failure() -> None:
     group = settled()
     play(group, 5, b=100)
     play(group, HOUR, b=2)
@@ -56,7 +56,7 @@ def test_a_hiccup_predicts_nothing_and_hours_of_slowness_do() -> None:
     assert not group.members["b"].failing
 
 
-def test_errors_are_added_up_and_forgotten() -> None:
+def test_errors_accumulate_and_decay() -> None:
     group = settled()
     for _ in range(7):
         group.failed("d")
@@ -65,23 +65,23 @@ def test_errors_are_added_up_and_forgotten() -> None:
     assert not group.members["d"].failing and group.members["d"].step is Avoidance.PREFERRED
 
 
-def test_what_is_out_is_out_and_its_coming_and_going_counts() -> None:
+def test_going_offline_counts_as_an_error_except_at_startup() -> None:
     group = ConditionGroup()
-    group.set_out("a", True)  # at the start: no fault of its own
+    group.set_out("a", True)  # being offline at startup is not an error
     assert group.members["a"].errors == 0 and group.members["a"].step is Avoidance.OUT
     group.set_out("a", False)
     group.set_out("a", True)
     assert group.members["a"].errors == 1 and group.members["a"].score == 0
 
 
-def test_generated_traces_are_foreseen_without_false_alarms() -> None:
+def test_failures_in_generated_traces_are_predicted_without_false_alarms() -> None:
     found = evaluate(groups=3, days=4)
     assert found.lead_h and min(found.lead_h) > 1 and found.missed == 0
     assert found.false_alarms == 0
 
 
-def test_a_node_exports_and_tells_the_condition_of_drives_and_peers() -> None:
-    clock = HandClock()
+def test_drive_and_peer_condition_is_exported_and_reported() -> None:
+    clock = ManualClock()
     metrics = Metrics(clock=clock)
     for drive in ("/d1", "/d2", "/d3"):
         metrics.drives.drive_state(drive, 0)
@@ -94,6 +94,6 @@ def test_a_node_exports_and_tells_the_condition_of_drives_and_peers() -> None:
     page = metrics.render().decode()
     assert 'holdfast_condition_step{kind="drive",name="/d2"} 2.0' in page
     assert 'holdfast_condition_step{kind="peer",name="node2:9002"} 0.0' in page
-    assert any(said.startswith("/d2 is being avoided") for said in metrics.notices())
+    assert any(notice.startswith("/d2 is being avoided") for notice in metrics.notices())
     metrics.guard.peer_state("node2:9002", False, 9.0, 1)
     assert metrics.condition.peers_from(Avoidance.OUT) == ["node2:9002"]

@@ -1,4 +1,4 @@
-"""The configuration: sources and their order, what is refused, and what the message says to do."""
+"""Tests configuration sources, their precedence, validation and error messages."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def problems_with(**changes: str | None) -> str:
     return "\n".join(caught.value.problems)
 
 
-def test_a_plain_environment() -> None:
+def test_minimal_environment_gets_the_defaults() -> None:
     settings = load_with()
     assert settings.node == "node2:9002"
     assert settings.node_names == ("node1:9002", "node2:9002", "node3:9002", "node4:9002")
@@ -56,10 +56,10 @@ def test_a_plain_environment() -> None:
 
 def test_direct_io_is_on_unless_it_is_switched_off() -> None:
     assert load_with().direct_io and not load_with(DIRECT_IO="OFF").direct_io
-    assert "HOLDFAST_DIRECT_IO: 'auto' is none of on, off" in problems_with(DIRECT_IO="auto")
+    assert "HOLDFAST_DIRECT_IO: 'auto' is not one of on, off" in problems_with(DIRECT_IO="auto")
 
 
-def test_flags_beat_the_environment_which_beats_the_file(tmp_path: Path) -> None:
+def test_flags_override_environment_which_overrides_file(tmp_path: Path) -> None:
     file = tmp_path / "holdfast.toml"
     file.write_text('region = "from-file"\nlog_level = "debug"\ndomain = "s3.example.com"\n')
     file.chmod(0o600)
@@ -89,8 +89,8 @@ def test_the_file_may_be_named_by_the_environment_and_hold_lists(tmp_path: Path)
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ('regoin = "x"', "'regoin' is unknown: did you mean region?"),
-        ("parity = true", "parity must be a text, a number or a list of texts"),
+        ('regoin = "x"', "'regoin'; did you mean region?"),
+        ("parity = true", "parity must be a string"),
         ("region = ", "cannot be read"),
     ],
 )
@@ -104,7 +104,7 @@ def test_a_missing_file_is_refused(tmp_path: Path) -> None:
     assert "No such file" in problems_with(CONFIG=str(tmp_path / "none.toml"))
 
 
-def test_a_secret_in_a_file_that_others_may_read_is_warned_about(tmp_path: Path) -> None:
+def test_world_readable_file_with_a_secret_causes_a_warning(tmp_path: Path) -> None:
     file = tmp_path / "holdfast.toml"
     file.write_text('root_password = "long-enough"\n')
     file.chmod(0o644)
@@ -129,51 +129,51 @@ def test_an_empty_value_counts_as_none() -> None:
     [
         ("ROOT_PASSWORD", "1234567", "at least 8 characters; it has 7"),
         ("ROOT_USER", "ab", "at least 3 characters"),
-        ("ROOT_USER", "a b c", "may have letters"),
+        ("ROOT_USER", "a b c", "only letters"),
         ("CLUSTER_SECRET", "short", "at least 16 characters"),
-        ("S3_LISTEN", "9000", "write host:port"),
-        ("S3_LISTEN", "0.0.0.0:70000", "write host:port"),
-        ("S3_LISTEN", "0.0.0.0:9001", "has the port of HOLDFAST_S3_LISTEN (9001)"),
-        ("PARITY", "9", "use 1 to 8, or leave it out for the default of 8"),
+        ("S3_LISTEN", "9000", "use host:port"),
+        ("S3_LISTEN", "0.0.0.0:70000", "use host:port"),
+        ("S3_LISTEN", "0.0.0.0:9001", "same port as HOLDFAST_S3_LISTEN (9001)"),
+        ("PARITY", "9", "use 1 to 8, or unset it for the default of 8"),
         ("PARITY", "0", "use 1 to 8"),
-        ("PARITY", "four", "no number of parity shards"),
-        ("DURABILITY", "none", "none of strict, relaxed"),
+        ("PARITY", "four", "not a number of parity shards"),
+        ("DURABILITY", "none", "not one of strict, relaxed"),
         ("MEMORY_LIMIT", "1MiB", "at least 256MiB"),
-        ("MEMORY_LIMIT", "much", "is no size"),
-        ("LOG_LEVEL", "loud", "none of debug, info, warning, error"),
+        ("MEMORY_LIMIT", "much", "not a size"),
+        ("LOG_LEVEL", "loud", "not one of debug, info, warning, error"),
         ("TRUSTED_PROXIES", "10.0.0.1/8", "has host bits set"),
-        ("DOMAIN", "-x-", "no domain name"),
-        ("WEBSITE_DOMAIN", "-x-", "no domain name"),
-        ("WEBHOOKS", "audit=audit.example.com", "written NAME=https://host/path"),
-        ("WEBHOOKS", "a=http://x a=http://y", "the webhook a is there twice"),
+        ("DOMAIN", "-x-", "not a domain name"),
+        ("WEBSITE_DOMAIN", "-x-", "not a domain name"),
+        ("WEBHOOKS", "audit=audit.example.com", "NAME=https://host/path"),
+        ("WEBHOOKS", "a=http://x a=http://y", "the webhook a is listed twice"),
         ("ENDPOINT", "localhost:9000", "http://host:port"),
-        ("REGION", "US EAST", "no region name"),
+        ("REGION", "US EAST", "not a region name"),
         ("VOLUMES", "a:1/x b:1/x b:1/y", "same number of drives (a:1: 1, b:1: 2)"),
     ],
 )
-def test_a_wrong_value_is_refused_with_what_to_do(name: str, value: str, message: str) -> None:
+def test_invalid_value_is_rejected_with_a_remedy(name: str, value: str, message: str) -> None:
     text = problems_with(**{name: value})
     assert message in text
     assert "Traceback" not in text
 
 
 @pytest.mark.parametrize("domain", ["s3.example.com", "example.com"])
-def test_web_sites_have_host_names_of_their_own(domain: str) -> None:
+def test_website_domain_must_not_overlap_the_s3_domain(domain: str) -> None:
     text = problems_with(DOMAIN="s3.example.com", WEBSITE_DOMAIN=domain)
-    assert "as in web.s3.example.com" in text
+    assert "such as web.s3.example.com" in text
     load_with(DOMAIN="s3.example.com", WEBSITE_DOMAIN="web.s3.example.com")
     load_with(DOMAIN="s3.example.com", WEBSITE_DOMAIN="3.example.com")
 
 
-def test_all_problems_come_at_once() -> None:
+def test_all_problems_are_reported_together() -> None:
     text = problems_with(PARITY="9", LOG_LEVEL="loud", ROOT_PASSWORD="short", NODE="node9:9002")
     for name in ("PARITY", "LOG_LEVEL", "ROOT_PASSWORD", "NODE"):
         assert f"HOLDFAST_{name}" in text
 
 
-def test_an_unknown_name_names_the_nearest_known_one() -> None:
+def test_unknown_variable_suggests_the_closest_name() -> None:
     text = problems_with(VOLUMS="x")
-    assert "HOLDFAST_VOLUMS is unknown: did you mean HOLDFAST_VOLUMES?" in text
+    assert "HOLDFAST_VOLUMS" in text and "did you mean HOLDFAST_VOLUMES?" in text
     assert "HOLDFAST_ROOT_PASSWORD_FILE" in problems_with(ROOT_PASSWORT_FILE="x")
 
 
@@ -183,20 +183,20 @@ def test_service_links_are_only_warned_about() -> None:
     assert all("service link" in warning for warning in settings.warnings)
 
 
-def test_other_programs_names_do_not_matter() -> None:
+def test_unrelated_variables_are_ignored() -> None:
     assert load({}, {**ENVIRONMENT, "HOLD": "x", "AWS_REGION": "y"}).warnings == ()
 
 
-def test_settings_of_other_servers_are_told_by_our_names() -> None:
-    """Whoever moves in starts with the environment that he has."""
+def test_minio_variables_get_a_hint_with_the_holdfast_name() -> None:
+    """A user who migrates from MinIO starts with MinIO's variables."""
     theirs = {"MINIO_ROOT_USER": "them", "MINIO_ROOT_PASSWORD": "their-secret", "MINIO_REGION": "x"}
     with pytest.raises(InvalidConfig) as caught:
         load({}, theirs)
-    said = str(caught.value)
+    message = str(caught.value)
     for name in ("ROOT_USER", "ROOT_PASSWORD"):
-        assert f"HOLDFAST_{name} is not set: MINIO_{name} is" in said
-        assert said.count(f"HOLDFAST_{name} is not set") == 1
-    assert "their-secret" not in said
+        assert f"HOLDFAST_{name} is not set: Holdfast does not read MINIO_{name}" in message
+        assert message.count(f"HOLDFAST_{name} is not set") == 1
+    assert "their-secret" not in message
     warnings = load({}, {**ENVIRONMENT, **theirs}).warnings
     assert warnings == (
         "MINIO_REGION is not read by Holdfast: the setting is called HOLDFAST_REGION",
@@ -210,14 +210,14 @@ def test_node_must_match_one_entry() -> None:
     assert load_with(NODE="NODE2:9002").node == "node2:9002"
 
 
-def test_a_node_alone_needs_no_node() -> None:
+def test_single_node_needs_no_node_setting() -> None:
     settings = load_with(VOLUMES="/data/disk{1...4}", NODE=None)
     assert settings.alone
     assert settings.local_paths == tuple(f"/data/disk{number}" for number in range(1, 5))
     assert settings.peer_listen == ("0.0.0.0", 9002)
 
 
-def test_peers_are_listened_for_at_the_nodes_own_port() -> None:
+def test_peer_port_defaults_to_the_port_in_the_node_name() -> None:
     settings = load_with(VOLUMES="127.0.0.1:90{02...05}/d", NODE="127.0.0.1:9004")
     assert settings.peer_listen == ("0.0.0.0", 9004)
     assert load_with(PEER_LISTEN="10.0.0.2:9100").peer_listen == ("10.0.0.2", 9100)
@@ -244,20 +244,20 @@ def test_a_rotation_names_both_cluster_secrets() -> None:
 
 
 @pytest.mark.parametrize("name", ["ROOT_PASSWORD", "CLUSTER_SECRET"])
-def test_the_secrets_of_the_examples_are_refused(name: str) -> None:
+def test_placeholder_secrets_from_the_manual_are_rejected(name: str) -> None:
     examples = re.findall(rf"HOLDFAST_{name}=(\S+)", (DOCS / "DEPLOYMENT.md").read_text())
     assert examples
     for example in examples:
         text = problems_with(**{name: example})
-        assert f"HOLDFAST_{name} is the placeholder" in text and "openssl rand" in text
-    # The way out for a cluster that runs with one.
+        assert f"HOLDFAST_{name} is a publicly known placeholder" in text and "openssl rand" in text
+    # A cluster that already uses the placeholder can rotate away from it.
     settings = load_with(
         CLUSTER_SECRET="a-real-one-of-our-own", CLUSTER_SECRET_PREVIOUS=examples[0]
     )
     assert settings.previous_cluster_secret == Secret(examples[0])
 
 
-def test_secrets_never_show() -> None:
+def test_secrets_are_masked() -> None:
     settings = load_with(CLUSTER_SECRET="very-secret-value")
     assert not re.search(
         "very-secret-value|long-enough", repr(settings) + str(settings.cluster_secret)
@@ -290,7 +290,7 @@ def test_trusted_proxies_take_spaces_and_commas() -> None:
     assert load_with(TRUSTED_PROXIES="10.0.0.0/8, ::1").trusted_proxies == ("10.0.0.0/8", "::1/128")
 
 
-def test_every_option_explains_itself() -> None:
+def test_every_option_has_help() -> None:
     assert all(option.help for option in OPTIONS)
 
 
@@ -299,19 +299,19 @@ def test_every_option_explains_itself() -> None:
     [
         ("", 1000 * GIB, 10 * GIB),
         ("", 50 * GIB, GIB),
-        ("", 2 * GIB, 2 * GIB // 20),  # a test's drive: a gibibyte would be half of it
+        ("", 2 * GIB, 2 * GIB // 20),  # 1 GiB would be half of this drive
         ("2%", 50 * GIB, GIB),
         ("0.5 %", 1000 * GIB, 5 * GIB),
         ("10GiB", 20 * GIB, 10 * GIB),
         ("0", 20 * GIB, 0),
     ],
 )
-def test_what_a_drive_keeps_in_reserve(text: str, total: int, kept: int) -> None:
+def test_drive_reserve_size(text: str, total: int, kept: int) -> None:
     reserve = parse_reserve(text) if text else DEFAULT_RESERVE
     assert reserve.of(total) == kept
 
 
 @pytest.mark.parametrize("text", ["a lot", "200%", "-1", "5 percent"])
-def test_a_reserve_that_is_none_says_how_to_write_one(text: str) -> None:
-    with pytest.raises(ValueError, match="as in 2% or 10GiB"):
+def test_invalid_reserve_error_shows_examples(text: str) -> None:
+    with pytest.raises(ValueError, match="2% or 10GiB"):
         parse_reserve(text)

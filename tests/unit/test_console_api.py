@@ -1,4 +1,4 @@
-"""The console and the admin API over HTTP: who gets in, what is refused, and what is said then."""
+"""Tests the console and the admin API over HTTP: authentication, authorization, errors and pages."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def _code(answer: httpx.Response) -> tuple[int, str]:
 
 
 # ---- sessions ---------------------------------------------------------------------------------------
-async def test_log_in_look_and_log_out(console: Console) -> None:
+async def test_login_and_logout(console: Console) -> None:
     async with console.client() as client:
         assert _code(await client.get("/api/cluster")) == (401, "NotLoggedIn")
         answer = await client.post("/api/login", json=KEYS)
@@ -60,16 +60,16 @@ async def test_log_in_look_and_log_out(console: Console) -> None:
 
 
 @pytest.mark.parametrize(("proxy", "secure"), [("10.0.0.7", True), ("192.0.2.7", False)])
-async def test_behind_a_trusted_proxy_with_tls_the_cookie_is_for_tls_alone(
+async def test_cookie_is_secure_behind_a_trusted_tls_proxy(
     console: Console, proxy: str, secure: bool
 ) -> None:
     async with console.client(proxy) as client:
-        told = {"X-Forwarded-For": "198.51.100.9", "X-Forwarded-Proto": "https"}
-        answer = await client.post("/api/login", json=KEYS, headers=told)
+        forwarded = {"X-Forwarded-For": "198.51.100.9", "X-Forwarded-Proto": "https"}
+        answer = await client.post("/api/login", json=KEYS, headers=forwarded)
         assert ("; secure" in answer.headers["set-cookie"].lower()) == secure
 
 
-async def test_a_session_of_one_node_is_good_on_another() -> None:
+async def test_session_is_valid_on_every_node() -> None:
     identities = Identities()
     client = await Console(identities, 1).logged_in()
     cookies = dict(client.cookies)
@@ -82,14 +82,14 @@ async def test_wrong_key_and_wrong_secret_look_the_same(console: Console) -> Non
     async with console.client() as client:
         answers = [
             await client.post("/api/login", json=KEYS | change)
-            for change in ({"access_key": "nobody"}, {"secret_key": "wrong-password"})
+            for change in ({"access_key": "missing"}, {"secret_key": "wrong-password"})
         ]
     assert [_code(each) for each in answers] == [(401, "LoginRefused")] * 2
     assert answers[0].content == answers[1].content
     assert "set-cookie" not in answers[0].headers
 
 
-async def test_guessing_is_braked_and_people_are_not(console: Console) -> None:
+async def test_only_failed_logins_are_throttled(console: Console) -> None:
     wrong = KEYS | {"secret_key": "wrong-password"}
     async with console.client("198.51.100.9") as client:
         for _ in range(3 * limits.LOGIN_BURST):
@@ -105,7 +105,7 @@ async def test_guessing_is_braked_and_people_are_not(console: Console) -> None:
         assert (await client.post("/api/login", json=KEYS)).status_code == 200
 
 
-async def test_unknown_identities_are_503_and_no_failed_guess(console: Console) -> None:
+async def test_identity_timeout_at_login_is_503(console: Console) -> None:
     console.identities.store.hanging = True
     given = {"access_key": "HFSOMEBODY", "secret_key": "some-secret"}
     async with console.client() as client:
@@ -117,7 +117,7 @@ async def test_unknown_identities_are_503_and_no_failed_guess(console: Console) 
         assert (await client.post("/api/login", json=KEYS)).status_code == 200
 
 
-async def test_a_session_ends_with_its_key(console: Console) -> None:
+async def test_disabling_a_user_ends_their_session(console: Console) -> None:
     access_key, secret = await _user(console, "ann", "readwrite")
     client = await console.logged_in(access_key, secret)
     assert (await client.get("/api/buckets")).status_code == 200
@@ -126,7 +126,7 @@ async def test_a_session_ends_with_its_key(console: Console) -> None:
     assert _code(await client.get("/api/buckets")) == (401, "NotLoggedIn")
 
 
-async def test_a_bucket_policy_counts_in_the_console_too(console: Console) -> None:
+async def test_bucket_policy_applies_to_the_console(console: Console) -> None:
     client = await console.logged_in(*await _user(console, "ann", "readwrite"))
     assert (await client.post("/api/buckets", json={"name": "mine"})).status_code == 201
     path = "/api/buckets/mine/object?key=k"
@@ -146,7 +146,7 @@ async def test_a_bucket_policy_counts_in_the_console_too(console: Console) -> No
     assert (await client.put(path, content=b"y")).status_code == 201
 
 
-async def test_changes_need_the_token_of_the_session(console: Console) -> None:
+async def test_changes_require_the_csrf_token(console: Console) -> None:
     client = await console.logged_in()
     good = client.headers["X-CSRF-Token"]
     new = {"name": "bucket-one"}
@@ -177,7 +177,7 @@ async def test_signed_requests_need_no_session(console: Console) -> None:
     assert _code(unknown) == (403, "InvalidAccessKeyId")
 
 
-async def test_the_body_is_under_the_signature(console: Console) -> None:
+async def test_signature_covers_the_body(console: Console) -> None:
     path = f"{ADMIN_V1}/users"
     swapped = await console.signed("POST", path, {"name": "ann"}, sends=b'{"name": "eve"}')
     assert _code(swapped) == (400, "XAmzContentSHA256Mismatch")
@@ -186,8 +186,8 @@ async def test_the_body_is_under_the_signature(console: Console) -> None:
     assert (await console.signed("GET", path)).json() == {"users": []}
 
 
-def test_identities_that_are_not_known_are_503_within_a_second(console: Console) -> None:
-    async def story() -> None:
+def test_signed_request_gets_prompt_503_if_identities_are_unavailable(console: Console) -> None:
+    async def scenario() -> None:
         console.identities.store.reachable = False
         begun = console.clock.monotonic()
         answer = await console.signed("GET", f"{ADMIN_V1}/cluster", access_key="HFSOMEBODY")
@@ -195,7 +195,7 @@ def test_identities_that_are_not_known_are_503_within_a_second(console: Console)
         assert console.clock.monotonic() - begun <= limits.CONSOLE_IDENTITY_TIMEOUT_S
         assert (await console.signed("GET", f"{ADMIN_V1}/cluster")).status_code == 200
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 @pytest.mark.parametrize(
@@ -287,8 +287,8 @@ async def test_accounts_from_end_to_end(console: Console) -> None:
     [
         ("POST", "/users", {"name": "a b"}, (400, "InvalidName")),
         ("POST", "/users", {"nom": "ann"}, (400, "InvalidRequest")),
-        ("DELETE", "/users/nobody", None, (404, "NoSuchUser")),
-        ("PUT", "/users/nobody/policies/admin", None, (404, "NoSuchUser")),
+        ("DELETE", "/users/missing", None, (404, "NoSuchUser")),
+        ("PUT", "/users/missing/policies/admin", None, (404, "NoSuchUser")),
         ("DELETE", "/policies/admin", None, (400, "PolicyIsBuiltIn")),
         (
             "POST",
@@ -297,14 +297,14 @@ async def test_accounts_from_end_to_end(console: Console) -> None:
             (400, "MalformedPolicy"),
         ),
         ("POST", "/policies", {"name": "p", "document": "{no json"}, (400, "MalformedPolicy")),
-        ("DELETE", "/users/nobody/keys/HFNONE", None, (404, "NoSuchAccessKey")),
+        ("DELETE", "/users/missing/keys/HFNONE", None, (404, "NoSuchAccessKey")),
         ("POST", "/locks/release", {"resource": "object:b/k"}, (404, "NoSuchLock")),
         ("POST", "/drives/accept", {"node": "n", "path": "/nowhere"}, (400, "NoSuchDrive")),
         ("GET", "/unknown", None, (404, "NoSuchPage")),
         ("POST", "/cluster", None, (405, "MethodNotAllowed")),
     ],
 )
-async def test_what_is_wrong_is_named(
+async def test_invalid_admin_request_returns_its_error_code(
     console: Console, method: str, path: str, body: object, expected: tuple[int, str]
 ) -> None:
     assert _code(await console.signed(method, ADMIN_V1 + path, body)) == expected
@@ -338,7 +338,7 @@ async def test_locks_are_paged(console: Console, monkeypatch: pytest.MonkeyPatch
     ]
 
 
-async def test_log_lines_keep_all_that_the_log_says(console: Console) -> None:
+async def test_log_endpoint_returns_every_field(console: Console) -> None:
     query = (("node", "node3:9002"), ("after", "5"), ("level", "warning"))
     answer = (await console.signed("GET", f"{ADMIN_V1}/logs", query=query)).json()
     assert answer["node"] == "node3:9002" and answer["next_after"] == 7
@@ -385,7 +385,7 @@ async def test_repair_locks_drives_and_config(console: Console) -> None:
     assert changes == ["StartCensus", "PauseRepair", "ReleaseLock", "ReleaseLock", "AcceptDrive"]
 
 
-async def test_buckets_show_what_they_hold_and_may_hold(console: Console) -> None:
+async def test_buckets_show_usage_and_quota(console: Console) -> None:
     client = await console.logged_in()
     await client.post("/api/buckets", json={"name": "photos"})
     await client.put("/api/buckets/photos/object", params={"key": "k"}, content=b"12345")
@@ -461,7 +461,7 @@ async def test_buckets_and_objects(console: Console) -> None:
     assert all(reading.closed for reading in console.store.readers)
 
 
-async def test_what_a_user_may_not_is_refused(console: Console) -> None:
+async def test_unauthorized_object_requests_are_denied(console: Console) -> None:
     root = await console.logged_in()
     await root.post("/api/buckets", json={"name": "photos"})
     await root.put("/api/buckets/photos/object", params={"key": "a"}, content=b"a")
@@ -513,7 +513,7 @@ async def test_large_bodies_are_refused_everywhere_but_in_uploads(console: Conso
 
 
 # ---- faults -------------------------------------------------------------------------------------------------
-async def test_a_lost_quorum_is_503_and_says_so(console: Console) -> None:
+async def test_lost_quorum_is_503_with_the_cause(console: Console) -> None:
     client = await console.logged_in()
     await client.post("/api/buckets", json={"name": "photos"})
     console.store.failure = QuorumLost("7 of 9 drives")
@@ -530,9 +530,7 @@ async def test_a_lost_quorum_is_503_and_says_so(console: Console) -> None:
     assert (await client.get("/cluster")).status_code == 200
 
 
-async def test_nothing_outlives_its_deadline(
-    console: Console, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_hung_request_times_out(console: Console, monkeypatch: pytest.MonkeyPatch) -> None:
     async def never(**_: object) -> tuple[()]:
         await asyncio.Event().wait()
         return ()
@@ -543,7 +541,7 @@ async def test_nothing_outlives_its_deadline(
     assert _code(await client.get("/api/buckets")) == (503, "ServiceUnavailable")
 
 
-async def test_the_unforeseen_is_500_without_a_trace(console: Console) -> None:
+async def test_unexpected_error_is_500_without_details(console: Console) -> None:
     client = await console.logged_in()
     console.view.failure = ZeroDivisionError("secret detail")
     for path in ("/api/cluster", "/cluster"):
@@ -559,7 +557,7 @@ async def test_the_unforeseen_is_500_without_a_trace(console: Console) -> None:
 
 # ---- pages ------------------------------------------------------------------------------------------------
 class _Page(html.parser.HTMLParser):
-    """What a page loads, and whether it is clean of inline script and style."""
+    """Collects the resources that a page loads and any inline scripts and styles."""
 
     def __init__(self, text: str) -> None:
         super().__init__()
@@ -579,7 +577,7 @@ class _Page(html.parser.HTMLParser):
         self.forms += tag == "form"
 
 
-async def test_every_page_is_clean_and_loads_only_from_here(console: Console) -> None:
+async def test_pages_have_no_inline_script_and_load_only_local_files(console: Console) -> None:
     client = await console.logged_in()
     await client.post("/api/buckets", json={"name": "photos"})
     await client.put("/api/buckets/photos/object?key=a<b>%26'/c", content=b"1")
@@ -602,15 +600,15 @@ async def test_every_page_is_clean_and_loads_only_from_here(console: Console) ->
         r"<script type=.module. src[^>]*>", "", (await client.get("/buckets/photos")).text
     )
     assert all(each.startswith("/static/") for each in loads)
-    async with console.client() as stranger:
+    async with console.client() as anonymous:
         for each in loads:
-            answer = await stranger.get(each)
+            answer = await anonymous.get(each)
             assert answer.status_code == 200 and "http://" not in answer.text.replace(
                 "http://www.w3.org/2000/svg", ""
             )
 
 
-async def test_the_lock_page_releases_what_it_names(console: Console) -> None:
+async def test_lock_page_releases_the_listed_lock(console: Console) -> None:
     client = await console.logged_in()
     assert "No locks are held" in (await client.get("/locks")).text
     resource = """object:b/it's "a" <b>&c"""
@@ -625,7 +623,7 @@ async def test_the_lock_page_releases_what_it_names(console: Console) -> None:
     assert answer.status_code == 204 and not console.view.held
 
 
-async def test_a_stranger_is_led_to_the_login_page(console: Console) -> None:
+async def test_anonymous_user_is_redirected_to_login(console: Console) -> None:
     async with console.client() as client:
         for path, login in (
             ("/", "/login"),
@@ -643,20 +641,20 @@ async def test_a_stranger_is_led_to_the_login_page(console: Console) -> None:
         assert _code(await client.get("/cluster/part")) == (401, "NotLoggedIn")
 
 
-async def test_the_cluster_page_names_what_is_dark(console: Console) -> None:
+async def test_cluster_page_names_offline_nodes_and_drives(console: Console) -> None:
     client = await console.logged_in()
     assert "Healthy" in (await client.get("/cluster")).text
     console.view.facts = one_node_offline()
     text = (await client.get("/cluster/part")).text
     assert "<html" not in text
-    for said in (
+    for expected in (
         "node4:9002 has been offline for 3 min",
         "node2:9002/data/disk2 is hung",
         "1,234",
         "all open",
         "the drive status of node4:9002 is 3 min old",
     ):
-        assert said in text
+        assert expected in text
     assert text.count('class="drive lost"') == 5
     relaxed = one_node_offline().model_copy(update={"durability": "relaxed"})
     console.view.facts = relaxed
@@ -675,7 +673,7 @@ async def test_the_cluster_page_restarts_nodes_that_are_up(console: Console) -> 
     assert console.view.asked == [("restart", up[1])]
 
 
-async def test_pages_show_what_a_visitor_may_see(console: Console) -> None:
+async def test_navigation_shows_only_permitted_pages(console: Console) -> None:
     client = await console.logged_in(*await _user(console, "ann", "readonly"))
     home = await client.get("/")
     assert home.headers["location"] == "/buckets"
@@ -701,7 +699,7 @@ async def test_objects_are_paged(console: Console, monkeypatch: pytest.MonkeyPat
     assert [[each["key"] for each in page] for page in found] == [["a", "b"], ["c d", "e"]]
 
 
-def test_every_row_of_the_edge_is_a_policy() -> None:
+def test_requests_map_to_existing_guard_policies() -> None:
     rows: Callable[[str, str], str] = policy_name
     assert (
         rows("PUT", "/api/buckets/b/object") == rows("GET", "/api/buckets/b/object") == "transfer"
@@ -712,7 +710,7 @@ def test_every_row_of_the_edge_is_a_policy() -> None:
     assert {"transfer", "change", "census", "DEFAULT"} <= ADMIN.keys()
 
 
-async def test_the_page_shows_the_census_by_set_and_the_drives_that_are_filled(
+async def test_cluster_page_shows_redundancy_scan_and_rebuilds(
     console: Console,
 ) -> None:
     client = await console.logged_in()
@@ -734,7 +732,7 @@ async def test_the_page_shows_the_census_by_set_and_the_drives_that_are_filled(
         assert row in text, row
 
 
-async def test_a_resync_is_begun_and_followed(console: Console) -> None:
+async def test_replication_status_and_resync(console: Console) -> None:
     path = f"{ADMIN_V1}/replication/photos"
     answer = await console.signed("GET", path)
     assert answer.json()["destinations"][0]["waiting"] == 3
@@ -752,13 +750,13 @@ async def test_keys_are_listed_with_their_last_use(console: Console) -> None:
     assert listed["used_s"] is None and "secret_key" not in listed
     await console.signed(
         "GET", path, access_key=key["access_key"], secret=key["secret_key"]
-    )  # refused, but signed rightly
+    )  # denied, but correctly signed
     (listed,) = (await console.signed("GET", path)).json()["keys"]
     assert abs(listed["used_s"] - console.clock.now()) < 60
-    assert (await console.signed("GET", f"{ADMIN_V1}/users/nobody/keys")).status_code == 404
+    assert (await console.signed("GET", f"{ADMIN_V1}/users/missing/keys")).status_code == 404
 
 
-async def test_nodes_are_restarted_and_stopped_by_who_may(console: Console) -> None:
+async def test_node_restart_and_stop_require_login_and_respect_quorum(console: Console) -> None:
     for action in ("restart", "stop"):
         path = f"{ADMIN_V1}/nodes/{action}"
         answer = await console.signed("POST", path, {"node": "node3:9002"})
@@ -767,8 +765,8 @@ async def test_nodes_are_restarted_and_stopped_by_who_may(console: Console) -> N
         assert (needed.status_code, needed.json()["code"]) == (409, "NodeNeeded")
         forced = await console.signed("POST", path, {"node": "needed:1", "force": True})
         assert forced.status_code == 202
-        async with console.client() as nobody:
-            assert (await nobody.post(path, json={"node": "node3:9002"})).status_code == 401
+        async with console.client() as anonymous:
+            assert (await anonymous.post(path, json={"node": "node3:9002"})).status_code == 401
     assert console.view.asked == [
         (action, node) for action in ("restart", "stop") for node in ("node3:9002", "needed:1")
     ]

@@ -1,4 +1,4 @@
-"""The cookie of a session: who may set it, and that it ends when its holder says so."""
+"""Tests the session cookie's attributes and size, and its revocation at logout."""
 
 from __future__ import annotations
 
@@ -19,29 +19,29 @@ def client_of(console: Console, scheme: str, address: str = "192.0.2.1") -> http
     return httpx.AsyncClient(transport=transport, base_url=f"{scheme}://{HOST}")
 
 
-async def test_under_tls_no_neighbour_can_set_the_cookie() -> None:
+async def test_tls_cookie_has_the_host_prefix() -> None:
     """A host that shares a parent domain can set any cookie but those whose names begin with __Host-."""
     console = Console()
     async with client_of(console, "https") as client:
         answer = await client.post("/api/login", json=KEYS)
-        told = answer.headers["set-cookie"]
-        name, _, value = told.partition(";")[0].partition("=")
-        assert name.startswith("__Host-") and "domain" not in told.lower()
-        assert "; Secure" in told and "Path=/" in told
+        header = answer.headers["set-cookie"]
+        name, _, value = header.partition(";")[0].partition("=")
+        assert name.startswith("__Host-") and "domain" not in header.lower()
+        assert "; Secure" in header and "Path=/" in header
         assert (await client.get("/api/buckets")).status_code == 200
     async with client_of(console, "https") as client:
         planted = {"cookie": f"holdfast_session={value}"}
         assert (await client.get("/api/buckets", headers=planted)).status_code == 401
 
 
-async def test_the_same_behind_a_proxy_that_ends_tls() -> None:
+async def test_cookie_has_the_host_prefix_behind_a_tls_proxy() -> None:
     async with client_of(Console(), "http", "10.0.0.1") as client:
         client.headers["x-forwarded-proto"] = "https"
-        told = (await client.post("/api/login", json=KEYS)).headers["set-cookie"]
-        assert told.startswith("__Host-") and "; Secure" in told
+        header = (await client.post("/api/login", json=KEYS)).headers["set-cookie"]
+        assert header.startswith("__Host-") and "; Secure" in header
 
 
-async def test_a_copied_cookie_ends_with_its_session_on_every_node() -> None:
+async def test_logout_revokes_a_copied_cookie_on_every_node() -> None:
     identities = Identities()
     here, there = Console(identities, 1), Console(identities, 2)
     client = await here.logged_in()
@@ -59,7 +59,7 @@ async def test_a_copied_cookie_ends_with_its_session_on_every_node() -> None:
     assert (await kept.get("/api/buckets")).status_code == 200  # another session of the same key
 
 
-async def test_no_session_comes_back_when_more_end_than_are_remembered(
+async def test_sessions_stay_revoked_when_the_revocation_list_overflows(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(revoked_sessions, "MAX_SESSIONS", 3)
@@ -89,9 +89,9 @@ def test_the_longest_session_token_fits_into_cookies() -> None:
         assert session.join("https", cookies | session.split("https", shorter)) == shorter
 
 
-async def test_who_cannot_be_logged_out_everywhere_is_told() -> None:
+async def test_logout_is_503_if_revocation_cannot_be_stored() -> None:
     console = Console()
     client = await console.logged_in()
     console.identities.store.reachable = False
     assert (await client.post("/api/logout")).status_code == 503
-    assert (await client.get("/api/buckets")).status_code == 200  # and the console goes on
+    assert (await client.get("/api/buckets")).status_code == 200  # the session is still valid

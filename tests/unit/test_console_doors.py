@@ -1,6 +1,6 @@
-"""The console's and the admin API's every route, asked by somebody who may do nothing; and who may do what there.
+"""Tests the authorization of every console and admin API route.
 
-Routes are taken from the application: a new one that decides nothing fails here.
+The routes are read from the application, so a new route without an authorization check fails here.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from tests.fakes.console_server import Console
 ADMIN_V1 = "/admin/v1"
 ALL = "arn:aws:s3:::"
 
-# Whoever has logged in may ask these; they tell him of himself alone.
+# Routes for every logged-in user, which reveal only that user's own resources.
 FOR_ALL = {("GET", "/"), ("GET", "/buckets"), ("GET", "/api/buckets"), ("POST", "/api/logout")}
-# And these nobody has to log in for.
+# Routes that need no login.
 OPEN = {("GET", "/login"), ("GET", "/static/{name:path}"), ("POST", "/api/login")}
 NAMES = {
     "bucket": "photos", "name": "ann", "policy": "readwrite", "access_key": "HFKEY", "number": "1",
@@ -62,7 +62,7 @@ QUERY = {"key": "a", "resource": "photos/a", "node": "node2:9002"}
 
 
 def routes(router: Any) -> Iterator[tuple[str, str]]:
-    """Of the application, and of the routers in it."""
+    """Yields the method and path of every route, including those of nested routers."""
     for route in router.routes:
         if isinstance(route, APIRoute):
             for method in sorted(route.methods - {"HEAD"}):
@@ -71,8 +71,8 @@ def routes(router: Any) -> Iterator[tuple[str, str]]:
             yield from routes(inner)
 
 
-def asked(method: str, path: str) -> dict[str, Any]:
-    """The arguments of a good request for a route."""
+def request_for(method: str, path: str) -> dict[str, Any]:
+    """Returns the arguments of a valid request for a route."""
     arguments: dict[str, Any] = {
         "method": method,
         "url": path.replace(":path", "").format(**NAMES),
@@ -88,7 +88,7 @@ def asked(method: str, path: str) -> dict[str, Any]:
 
 
 async def user(console: Console, name: str, *statements: dict[str, Any]) -> httpx.AsyncClient:
-    """Logged in, with a policy of these statements."""
+    """Returns a logged-in client of a new user whose policy has these statements."""
     key = await console.identities.new_key(name)
     if statements:
         changes, deadline = console.identities.identity().changes, console.identities.by(5)
@@ -104,7 +104,7 @@ def allow(action: str | list[str], resource: str = "*", **more: Any) -> dict[str
 
 @pytest.fixture
 async def console() -> Console:
-    """With a bucket and an object of root's, and a user."""
+    """A console with one user, and with one bucket and object that root owns."""
     found = Console()
     await found.identities.new_key("ann")
     root = await found.logged_in()
@@ -114,20 +114,20 @@ async def console() -> Console:
 
 
 # ---- every route ----------------------------------------------------------------------------------------
-async def test_who_may_nothing_learns_and_changes_nothing_by_any_route(console: Console) -> None:
+async def test_user_without_permissions_is_denied_on_every_route(console: Console) -> None:
     guest = await user(console, "guest")
     before = console.identities.identity().version
     found = set(routes(console.app))
     assert len(found) > 50 and found >= FOR_ALL | OPEN
     for method, path in sorted(found - OPEN):
-        async with console.client() as nobody:
-            answer = await nobody.request(**asked(method, path))
+        async with console.client() as anonymous:
+            answer = await anonymous.request(**request_for(method, path))
             to = answer.headers.get("location", "")
             known = answer.status_code == 401 or to.startswith("/login")
             assert known, (method, path, answer.status_code)
         if (method, path) in FOR_ALL:
             continue
-        answer = await guest.request(**asked(method, path))
+        answer = await guest.request(**request_for(method, path))
         assert answer.status_code == 403, (method, path, answer.text)
         assert "ann" not in answer.text.replace("/ann", "")
     assert console.identities.identity().version == before and not console.view.asked
@@ -139,8 +139,8 @@ async def test_who_may_nothing_learns_and_changes_nothing_by_any_route(console: 
         assert answer.status_code == 200 and "photos" not in answer.text
 
 
-def test_the_console_is_given_nothing_else_by_which_to_pass_the_judgement() -> None:
-    """A handler that reads an object or a user without asking does not type-check: its ports have no such thing."""
+def test_console_ports_offer_no_way_to_bypass_authorization() -> None:
+    """A handler that reads an object or a user without authorization fails the type check."""
     for port, members in (
         (ports.BucketAdmin, {"list_buckets", "usage", "configure_bucket", "resync"}),
         (ports.ClusterDirectory, {"accounts", "master_keys"}),
@@ -152,7 +152,7 @@ def test_the_console_is_given_nothing_else_by_which_to_pass_the_judgement() -> N
         assert {name for name in vars(port) if not name.startswith("_")} == members
 
 
-# ---- iam:* binds this door, too -------------------------------------------------------------------------
+# ---- IAM permissions apply to the admin API -------------------------------------------------------------
 @pytest.mark.parametrize(
     "statements",
     [
@@ -161,7 +161,7 @@ def test_the_console_is_given_nothing_else_by_which_to_pass_the_judgement() -> N
         [allow(["admin:*", "s3:*"]), {"Effect": "Deny", "Action": "*", "NotResource": ALL + "*"}],
     ],
 )  # fmt: skip
-async def test_who_is_kept_from_iam_gives_himself_nothing_here(
+async def test_user_without_iam_permissions_cannot_escalate(
     console: Console, statements: list[dict[str, Any]]
 ) -> None:
     client = await user(console, "power", *statements)
@@ -182,8 +182,8 @@ async def test_who_is_kept_from_iam_gives_himself_nothing_here(
     assert console.identities.identity().version == before
 
 
-async def test_a_right_to_one_user_is_for_that_one(console: Console) -> None:
-    """Resources, tags and boundaries count as in the IAM API."""
+async def test_permission_on_one_user_applies_only_to_that_user(console: Console) -> None:
+    """Resources and conditions are evaluated as in the IAM API."""
     mine = "arn:aws:iam::000000000000:user/ann"
     only = {"ArnEquals": {"iam:PolicyARN": "arn:aws:iam::aws:policy/readonly"}}
     client = await user(
@@ -199,14 +199,14 @@ async def test_a_right_to_one_user_is_for_that_one(console: Console) -> None:
         assert (await client.post(ADMIN_V1 + path, json={})).status_code == expected
     for path, expected in (
         ("/users/ann/policies/readonly", 204),
-        ("/users/ann/policies/AmazonS3ReadOnlyAccess", 204),  # the same one
+        ("/users/ann/policies/AmazonS3ReadOnlyAccess", 204),  # an alias of readonly
         ("/users/ann/policies/readwrite", 403),
         ("/users/helper/policies/readonly", 403),
     ):
         assert (await client.put(ADMIN_V1 + path)).status_code == expected, path
 
 
-async def test_the_names_of_the_admin_api_go_on_working(console: Console) -> None:
+async def test_admin_action_names_grant_iam_actions(console: Console) -> None:
     client = await user(console, "clerk", allow(["admin:CreateUser", "admin:ListUsers"]))
     assert (await client.post(ADMIN_V1 + "/users", json={"name": "bob"})).status_code == 201
     users = (await client.get(ADMIN_V1 + "/users")).json()["users"]
@@ -216,7 +216,7 @@ async def test_the_names_of_the_admin_api_go_on_working(console: Console) -> Non
     assert (await client.delete(ADMIN_V1 + "/users/bob")).status_code == 403
 
 
-async def test_policies_are_read_by_who_may_read_them(console: Console) -> None:
+async def test_policy_documents_require_read_permission(console: Console) -> None:
     client = await user(console, "clerk", allow(["iam:ListUsers", "iam:ListPolicies"]))
     page = await client.get("/policies")
     assert page.status_code == 200 and "for-clerk" in page.text
@@ -234,7 +234,7 @@ async def test_policies_are_read_by_who_may_read_them(console: Console) -> None:
     assert (await reader.get("/policies")).status_code == 403
 
 
-async def test_an_owner_finds_the_users_of_his_account_and_no_others(console: Console) -> None:
+async def test_account_owner_sees_only_users_of_their_account(console: Console) -> None:
     changes, deadline = console.identities.identity().changes, console.identities.by(5)
     key = (await changes.create_account("others", deadline=deadline)).access_keys[0]
     owner, root = await console.logged_in(key.id, key.secret), await console.logged_in()
@@ -247,11 +247,11 @@ async def test_an_owner_finds_the_users_of_his_account_and_no_others(console: Co
     assert (await owner.get("/cluster")).status_code == 403
 
 
-# ---- each route asks for the deed that it does ------------------------------------------------------------
+# ---- the action that each route authorizes --------------------------------------------------------------
 IAM = "arn:aws:iam::000000000000:"
 ANN, MORE = "arn:aws:iam::000000000000:user/ann", "arn:aws:iam::000000000000:policy/more"
 OWN, PHOTOS = "arn:aws:iam::aws:policy/readwrite", "arn:aws:s3:::photos"
-DEEDS = {
+ACTIONS = {
     "GET /admin/v1/users": ("iam:ListUsers", "*"),
     "POST /admin/v1/users": ("iam:CreateUser", "arn:aws:iam::000000000000:user/eve"),
     "PATCH /admin/v1/users/{name}": ("iam:SetUserEnabled", ANN),
@@ -329,28 +329,28 @@ DEEDS = {
 }
 
 
-async def test_each_route_asks_for_the_deed_that_it_does(
+async def test_each_route_authorizes_its_own_action(
     console: Console, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What is not in the table concerns the cluster, and is asked for by `admin:` actions."""
+    """Routes that are not in the table concern the cluster and require an `admin:` action."""
     client = await user(console, "boss", allow("*"))
-    identity, asked_for = console.identities.identity(), list[tuple[str, str]]()
+    identity, decisions = console.identities.identity(), list[tuple[str, str]]()
     decide = identity.decide
 
     def watched(caller: Any, action: str, resource: str, *rest: Any, **more: Any) -> Any:
-        asked_for.append((action, resource))
+        decisions.append((action, resource))
         return decide(caller, action, resource, *rest, **more)
 
     monkeypatch.setattr(identity, "decide", watched)
     found = {f"{method} {path}": (method, path) for method, path in routes(console.app)}
-    assert DEEDS.keys() <= found.keys()
+    assert ACTIONS.keys() <= found.keys()
     silent = {f"{method} {path}" for method, path in OPEN} | {"POST /api/logout"}
-    for name in (*DEEDS, *sorted(found.keys() - DEEDS.keys() - silent)):
-        asked_for.clear()
-        answer = await client.request(**asked(*found[name]))
+    for name in (*ACTIONS, *sorted(found.keys() - ACTIONS.keys() - silent)):
+        decisions.clear()
+        answer = await client.request(**request_for(*found[name]))
         assert answer.status_code < 500 and answer.status_code != 403, (name, answer.text)
-        action, resource = asked_for[0]
-        if name in DEEDS:
-            assert (action, resource) == DEEDS[name], name
+        action, resource = decisions[0]
+        if name in ACTIONS:
+            assert (action, resource) == ACTIONS[name], name
         else:
             assert action.startswith("admin:") and resource == "*", name

@@ -1,4 +1,4 @@
-"""The console is no part of a node's start, and is loaded once, whoever asks."""
+"""Tests that the console is loaded lazily and only once."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.fakes.console_server import Console
 
 
 class Cpu:
-    """A thread whose work ends when the test says so."""
+    """A worker pool that runs its work once `may_end` is set."""
 
     def __init__(self) -> None:
         self.may_end = asyncio.Event()
@@ -34,7 +34,7 @@ def test_a_node_starts_without_the_console() -> None:
     assert done.stdout.strip() == "set()", done.stderr
 
 
-async def test_loaded_once_though_the_first_to_ask_went_away() -> None:
+async def test_console_loads_once_even_if_the_first_request_is_cancelled() -> None:
     made, served = [], []
 
     async def application(scope: Any, receive: Any, send: Any) -> None:
@@ -56,7 +56,7 @@ async def test_loaded_once_though_the_first_to_ask_went_away() -> None:
     assert (made, served) == ([1], [{"n": 2}, {"n": 3}])
 
 
-async def test_tried_again_after_a_failure() -> None:
+async def test_failed_load_is_retried() -> None:
     faults = [OSError("the disk is gone")]
 
     def make() -> Any:

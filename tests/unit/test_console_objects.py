@@ -1,4 +1,4 @@
-"""Buckets and objects in the console: what S3 lets its visitor do, by the same policies in the same circumstances."""
+"""Tests that the console authorizes bucket and object requests exactly as the S3 API does."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ BUCKET_ARN, KEYS_ARN = "arn:aws:s3:::photos", "arn:aws:s3:::photos/*"
 
 @pytest.fixture
 async def console() -> Console:
-    """With an object in a bucket of root's."""
+    """A console with one bucket and object that root owns."""
     found = Console()
     root = await found.logged_in()
     assert (await root.post("/api/buckets", json={"name": "photos"})).status_code == 201
@@ -34,13 +34,13 @@ async def configure(console: Console, bucket: str = "photos", **settings: str) -
 
 
 async def account(console: Console, name: str) -> httpx.AsyncClient:
-    """The owner of another account, logged in."""
+    """Returns a logged-in client of a new account's owner."""
     changes, deadline = console.identities.identity().changes, console.identities.by(5)
     made = await changes.create_account(name, deadline=deadline)
     return await console.logged_in(made.access_keys[0].id, made.access_keys[0].secret)
 
 
-# ---- circumstances --------------------------------------------------------------------------------------
+# ---- policies and ownership -----------------------------------------------------------------------------
 @pytest.mark.parametrize(
     ("operator", "key", "wrong", "right"),
     [
@@ -50,7 +50,7 @@ async def account(console: Console, name: str) -> httpx.AsyncClient:
         ("StringEquals", "s3:ExistingObjectTag/secret", "no", "yes"),
     ],
 )
-async def test_conditions_count(
+async def test_policy_conditions_are_evaluated(
     console: Console, operator: str, key: str, wrong: str, right: str
 ) -> None:
     await tagged(console, {"secret": "yes"})
@@ -69,7 +69,7 @@ async def tagged(console: Console, tags: dict[str, str]) -> None:
     )
 
 
-async def test_a_public_policy_is_restricted_here_too(console: Console) -> None:
+async def test_restrict_public_buckets_applies(console: Console) -> None:
     statement = allow("s3:GetObject", KEYS_ARN, Principal="*")
     await configure(console, policy=json.dumps({"Statement": [statement]}))
     guest = await account(console, "guests")
@@ -96,8 +96,8 @@ async def test_an_upload_belongs_to_the_buckets_owner(console: Console) -> None:
     assert owner_shown(record.owner) == "ann"
 
 
-# ---- which buckets --------------------------------------------------------------------------------------
-async def test_the_page_of_buckets_says_what_list_buckets_would(console: Console) -> None:
+# ---- bucket list ----------------------------------------------------------------------------------------
+async def test_bucket_page_matches_list_buckets(console: Console) -> None:
     owner = await account(console, "others")
     assert (await owner.post("/api/buckets", json={"name": "theirs"})).status_code == 201
     lister = await user(console, "ann", allow("s3:ListAllMyBuckets"))
@@ -109,15 +109,15 @@ async def test_the_page_of_buckets_says_what_list_buckets_would(console: Console
     (own,) = (await owner.get("/api/buckets")).json()["buckets"]
     assert (own["name"], own["owner"], own["objects"]) == ("theirs", "others", 0)
     maker = await user(console, "bob", allow("s3:*"))
-    made = (await maker.post("/api/buckets", json={"name": "his"})).json()
+    made = (await maker.post("/api/buckets", json={"name": "bobs"})).json()
     (listed, _) = (await maker.get("/api/buckets")).json()["buckets"]
     assert made["owner"] == listed["owner"] == "bob"
     users = (await console.signed("GET", "/admin/v1/users")).json()["users"]
-    owner_id = canonical_id((await console.store.head_bucket("his", deadline=1e9)).owner)
+    owner_id = canonical_id((await console.store.head_bucket("bobs", deadline=1e9)).owner)
     assert [user["name"] for user in users if user["canonical_id"] == owner_id] == ["bob"]
 
 
-async def test_who_has_one_bucket_finds_it(console: Console) -> None:
+async def test_user_with_access_to_one_bucket_sees_only_that_bucket(console: Console) -> None:
     root = await console.logged_in()
     await root.post("/api/buckets", json={"name": "secrets"})
     client = await user(console, "ann", allow("s3:*", BUCKET_ARN), allow("s3:*", KEYS_ARN))
@@ -129,7 +129,7 @@ async def test_who_has_one_bucket_finds_it(console: Console) -> None:
 
 
 async def test_a_bucket_opens_by_its_name(console: Console) -> None:
-    """Who may see one folder of it finds it in no list."""
+    """The bucket list omits a bucket in which the user may list only one prefix."""
     one = {"StringLike": {"s3:prefix": "home/*"}}
     client = await user(console, "ann", allow("s3:ListBucket", BUCKET_ARN, Condition=one))
     assert "/buckets/photos" not in (await client.get("/buckets")).text
@@ -143,8 +143,8 @@ async def test_a_bucket_opens_by_its_name(console: Console) -> None:
     assert (await client.get("/buckets/photos?prefix=home/ann/")).status_code == 200
 
 
-async def test_who_has_a_folder_of_a_bucket_finds_the_bucket(console: Console) -> None:
-    """As AWS's guide gives home folders: the top of the bucket is listed as the console asks for it."""
+async def test_user_with_a_home_folder_sees_the_bucket(console: Console) -> None:
+    """Uses the home folder policy of the AWS guide, which allows listing the top level with a delimiter."""
     highest = {"StringEquals": {"s3:prefix": ["", "home/"], "s3:delimiter": ["/"]}}
     client = await user(console, "ann", allow("s3:ListBucket", BUCKET_ARN, Condition=highest))
     assert "photos" in (await client.get("/buckets")).text
@@ -152,7 +152,7 @@ async def test_who_has_a_folder_of_a_bucket_finds_the_bucket(console: Console) -
     assert (await client.get("/buckets/photos?prefix=other/")).status_code == 403
 
 
-async def test_what_is_done_here_is_in_the_buckets_access_log(console: Console) -> None:
+async def test_console_requests_appear_in_the_access_log(console: Console) -> None:
     await configure(console, **{TARGET: target_setting(Target("photos", "log/"))})
     client = await user(console, "ann", allow("s3:GetObject", KEYS_ARN))
     assert (await client.get(OBJECT)).status_code == 200

@@ -1,4 +1,4 @@
-"""Sessions and the brake on guessing, without a server."""
+"""Tests session tokens and login throttling without a server."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def _issue(keys: tuple[bytes, ...] = KEYS, secret: str = "secret") -> tuple[str,
     return issue(keys, "ann-key", secret, now_s=1000.0, nonce=NONCE)
 
 
-def test_a_session_is_proved_by_the_same_secrets_until_it_ends() -> None:
+def test_session_is_valid_with_the_same_secrets_until_it_expires() -> None:
     token, csrf, expires_s = _issue()
     claimed = read(token)
     assert claimed is not None and claimed.access_key == "ann-key"
@@ -37,7 +37,7 @@ def test_a_session_survives_the_rotation_of_the_clusters_secret() -> None:
     assert csrf != _issue()[1]
 
 
-def test_no_bit_of_a_cookie_may_change() -> None:
+def test_any_flipped_bit_invalidates_the_cookie() -> None:
     token, _, _ = _issue()
     data = base64.urlsafe_b64decode(token + "=" * (-len(token) % 4))
     for at in range(len(data) * 8):
@@ -48,11 +48,11 @@ def test_no_bit_of_a_cookie_may_change() -> None:
 
 
 @pytest.mark.parametrize("junk", ["", "a", "a" * 600, "é" * 40, "AAAA", "....", "/+/+" * 20])
-def test_junk_is_no_session(junk: str) -> None:
+def test_malformed_token_is_rejected(junk: str) -> None:
     assert read(junk) is None
 
 
-def test_the_brake_holds_after_a_burst_and_lets_go() -> None:
+def test_throttle_blocks_after_a_burst_and_refills() -> None:
     brake = LoginThrottle()
     assert all(brake.take("a", 0.0) == 0.0 for _ in range(limits.LOGIN_BURST))
     wait_s = brake.take("a", 0.0)
@@ -63,7 +63,7 @@ def test_the_brake_holds_after_a_burst_and_lets_go() -> None:
     assert brake.take("a", wait_s) > 0.0
 
 
-def test_success_costs_nothing_and_memory_is_bounded() -> None:
+def test_successful_logins_are_not_throttled_and_memory_is_bounded() -> None:
     brake = LoginThrottle()
     for _ in range(10 * limits.LOGIN_BURST):
         assert brake.take("a", 0.0) == 0.0
@@ -73,9 +73,9 @@ def test_success_costs_nothing_and_memory_is_bounded() -> None:
     assert remembered(brake) == limits.LOGIN_SOURCES
 
 
-def test_whom_an_attempt_counts_against() -> None:
+def test_login_source_address() -> None:
     trusted = ("10.0.0.0/8",)
-    assert source_of("192.0.2.1", ["198.51.100.7"], trusted) == "192.0.2.1"  # not vouched for
+    assert source_of("192.0.2.1", ["198.51.100.7"], trusted) == "192.0.2.1"  # not a trusted proxy
     assert source_of("10.0.0.1", ["6.6.6.6", "198.51.100.7", "10.0.0.2"], trusted) == "198.51.100.7"
     assert source_of("10.0.0.1", [""], trusted) == ""
     assert source_of("2001:db8::1:2", [], ()) == source_of("2001:db8::9", [], ())

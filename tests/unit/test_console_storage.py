@@ -1,4 +1,4 @@
-"""What the console's pages of objects ask: S3's operations by name, signed URLs, parts, previews and archives."""
+"""Tests the object browser's API: S3 operations, presigned URLs, multipart uploads, previews and ZIP archives."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ async def put(client: httpx.AsyncClient, key: str, data: bytes, kind: str = "") 
 
 
 def s3_of(console: Console) -> httpx.AsyncClient:
-    """The S3 port, as a browser reaches it."""
+    """Returns an unauthenticated client of the S3 port, like a browser."""
     return httpx.AsyncClient(transport=httpx.ASGITransport(console.s3, client=("192.0.2.1", 1)))
 
 
 # ---- operations by name -------------------------------------------------------------------------------------
-async def test_operations_are_done_with_their_queries_headers_and_documents(
+async def test_operations_forward_query_headers_and_body(
     console: Console,
 ) -> None:
     client = await console.logged_in()
@@ -66,14 +66,14 @@ async def test_operations_are_done_with_their_queries_headers_and_documents(
         ("GetObject?key=a", 400, "InvalidRequest"),  # it has a body
         ("ListBuckets", 400, "InvalidRequest"),
         ("Nonsense", 400, "InvalidRequest"),
-        ("GetObjectTagging", 400, "InvalidRequest"),  # of what?
+        ("GetObjectTagging", 400, "InvalidRequest"),  # no key
         ("GetBucketCors?key=a", 400, "InvalidRequest"),
-        ("DeleteObject?key=a&versionid=1", 400, "InvalidRequest"),  # must not be passed over
+        ("DeleteObject?key=a&versionid=1", 400, "InvalidRequest"),  # must not be ignored
         ("GetBucketCors", 404, "NoSuchCORSConfiguration"),
         ("PutBucketCors", 400, "MalformedXML"),
     ],
 )
-async def test_what_cannot_be_done_is_refused(
+async def test_invalid_operation_is_rejected(
     console: Console, path: str, status: int, code: str
 ) -> None:
     client = await console.logged_in()
@@ -90,7 +90,7 @@ async def link(client: httpx.AsyncClient, **wanted: Any) -> str:
     return str(answer.json()["url"])
 
 
-async def test_a_signed_url_lets_the_consoles_page_in_and_no_other(console: Console) -> None:
+async def test_presigned_url_allows_only_the_console_origin(console: Console) -> None:
     url = await link(await console.logged_in(), key="in/ein Bild.png", method="PUT")
     assert urlsplit(url).netloc == "node1:9000"
     asks = {"access-control-request-method": "PUT", "access-control-request-headers": "content-type"}  # fmt: skip
@@ -110,7 +110,7 @@ async def test_a_signed_url_lets_the_consoles_page_in_and_no_other(console: Cons
         assert answer.status_code == 403 and "access-control-allow-origin" not in answer.headers
 
 
-async def test_who_may_not_read_an_object_cannot_share_it(console: Console) -> None:
+async def test_sharing_an_object_requires_read_permission(console: Console) -> None:
     client = await console.logged_in()
     await put(client, "a", b"x")
     url = await link(client, key="a", expires_s=60, save=True)
@@ -125,7 +125,7 @@ async def test_who_may_not_read_an_object_cannot_share_it(console: Console) -> N
     assert long.status_code == 400
 
 
-async def test_parts_pass_through_the_console_as_well(console: Console) -> None:
+async def test_multipart_upload_through_the_console(console: Console) -> None:
     client = await console.logged_in()
     made = await client.post(f"{PHOTOS}/operations/CreateMultipartUpload?key=a")
     upload_id = made.text.partition("<UploadId>")[2].partition("</")[0]
@@ -149,9 +149,7 @@ async def test_parts_pass_through_the_console_as_well(console: Console) -> None:
         ("a.mp4", "video/mp4", "video/mp4"),
     ],
 )
-async def test_what_is_shown_runs_nowhere(
-    console: Console, key: str, stored: str, shown: str
-) -> None:
+async def test_preview_is_sandboxed(console: Console, key: str, stored: str, shown: str) -> None:
     client = await console.logged_in()
     await put(client, key, b"0123456789", stored)
     answer = await client.get(
@@ -164,7 +162,7 @@ async def test_what_is_shown_runs_nowhere(
     assert answer.headers["x-content-type-options"] == "nosniff"
 
 
-async def test_an_archive_has_folders_and_stays_below_itself(console: Console) -> None:
+async def test_archive_includes_folders_and_prevents_path_traversal(console: Console) -> None:
     client = await console.logged_in()
     for key in ("in/a", "in/b/c", "in/b/", "in/../../etc/x"):
         await put(client, key, key.encode())
@@ -180,7 +178,7 @@ async def test_an_archive_has_folders_and_stays_below_itself(console: Console) -
     assert (await client.post(f"{PHOTOS}/zip", data={"chosen": "{}"})).status_code == 400
 
 
-def test_no_two_names_of_an_archive_are_the_same() -> None:
+def test_archive_entry_names_are_unique() -> None:
     keys = ["a/b", "a//b", "a\\b", "a_b", "/", ".."]
     names = names_in_archive(keys, "")
     assert list(names) == keys and len(set(names.values())) == len(keys)
@@ -188,8 +186,8 @@ def test_no_two_names_of_an_archive_are_the_same() -> None:
 
 
 # ---- temporary credentials -----------------------------------------------------------------------------------------
-async def test_a_session_of_temporary_credentials_works_and_signs(console: Console) -> None:
-    """As after a login by an identity provider."""
+async def test_temporary_credentials_can_upload_and_presign(console: Console) -> None:
+    """A login through an identity provider creates such a session."""
     await console.identities.new_key("ann")
     identity = console.identities.identity()
     root = await identity.credential("root-user", deadline=console.identities.by(5))

@@ -1,4 +1,4 @@
-"""The console behind the node's own HTTP server, on real sockets."""
+"""Tests the console behind the node's HTTP server, on real sockets."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.unit.identity_world import ROOT_PASSWORD, ROOT_USER
 
 @asynccontextmanager
 async def listening() -> AsyncIterator[tuple[Console, httpx.AsyncClient]]:
-    """A console on a port of the loopback, and a client that is logged in."""
+    """Yields a console on a loopback port and a logged-in client."""
     console = Console()
     server = HttpServer(console.app, "127.0.0.1", 0, refusal=refusal)
     await server.start()
@@ -41,20 +41,20 @@ URL = "/api/buckets/photos/object?key=a"
 DATA = bytes(range(256)) * 4096  # 1 MiB
 
 
-async def test_a_megabyte_goes_in_and_comes_out() -> None:
+async def test_large_object_round_trip() -> None:
     async with listening() as (_, client):
         assert (await client.put(URL, content=DATA)).json()["size"] == len(DATA)
         assert (await client.get(URL)).content == DATA
         assert (await client.get("/cluster")).status_code == 200
 
 
-async def test_a_download_that_breaks_is_never_taken_for_whole() -> None:
+async def test_failed_download_aborts_the_connection() -> None:
     async with listening() as (console, client):
         await client.put(URL, content=DATA)
         console.store.break_after = len(DATA) // 2
         with broken_off():
             await client.get(URL)
-        console.store.break_after = 0  # before the first byte it is still an error like any other
+        console.store.break_after = 0  # a failure before the first byte is a normal error response
         answer = await client.get(URL)
         assert (answer.status_code, answer.json()["code"]) == (503, "ServiceUnavailable")
         console.store.break_after = None

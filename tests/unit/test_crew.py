@@ -1,4 +1,4 @@
-"""What a node's own process and its workers have between them. Whole nodes: tests/cluster/test_workers.py."""
+"""Tests IPC, metrics merging and resource division among workers. tests/cluster/test_workers.py runs real nodes."""
 
 from __future__ import annotations
 
@@ -35,18 +35,18 @@ async def pair(*handlers: dict[int, object]) -> tuple[SocketChannel, SocketChann
 
 
 # ---- the channel -----------------------------------------------------------------------------------
-async def test_questions_are_answered_whatever_their_length_and_order() -> None:
+async def test_channel_handles_large_and_reordered_responses() -> None:
     first: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def later(payload: bytes) -> bytes:
         await first
         return payload[::-1]
 
-    def at_once(payload: bytes) -> Response:
+    def immediately(payload: bytes) -> Response:
         first.set_result(None)
         return payload * 2
 
-    here, there = await pair({}, {1: later, 2: at_once})
+    here, there = await pair({}, {1: later, 2: immediately})
     long = os.urandom(3 * MIB)
     asked = [here.request(1, long), here.request(2, b"ab")]
     async with asyncio.timeout(LONG_S):
@@ -55,7 +55,7 @@ async def test_questions_are_answered_whatever_their_length_and_order() -> None:
     await there.lost
 
 
-async def test_errors_keep_their_class_and_an_end_fails_what_is_open() -> None:
+async def test_channel_preserves_error_classes_and_fails_pending_requests_on_close() -> None:
     def refuse(_payload: bytes) -> bytes:
         raise NoSuchBucket(bucket="b")
 
@@ -72,48 +72,49 @@ async def test_errors_keep_their_class_and_an_end_fails_what_is_open() -> None:
             await here.request(1)
 
 
-# ---- the nursery -----------------------------------------------------------------------------------
-def test_workers_are_forked_and_end_with_their_nursery() -> None:
-    def work(letter: bytes, descriptors: list[int]) -> None:
-        os.write(descriptors[0], letter + b" %d" % threading.active_count())
-        os.read(descriptors[1], 1)  # for ever
+# ---- the fork server -------------------------------------------------------------------------------
+def test_workers_are_forked_and_exit_with_the_fork_server() -> None:
+    def work(message: bytes, descriptors: list[int]) -> None:
+        os.write(descriptors[0], message + b" %d" % threading.active_count())
+        os.read(descriptors[1], 1)  # blocks forever
 
     fork_server = ForkServer(work)
-    said, say = os.pipe()
+    reader, writer = os.pipe()
     hold, _held = os.pipe()
     for name in (b"one", b"two"):
-        fork_server.spawn(name, [say, hold])
-        assert os.read(said, 100) == name + b" 1"
-    os.close(say)
+        fork_server.spawn(name, [writer, hold])
+        assert os.read(reader, 100) == name + b" 1"
+    os.close(writer)
     fork_server.close()
-    assert os.read(said, 100) == b""  # nobody has the other end any more
+    assert os.read(reader, 100) == b""  # every worker has closed the pipe
     os.wait()
 
 
-# ---- what a node says for all ------------------------------------------------------------------------
-def test_counts_of_workers_add_up_and_outlive_them() -> None:
+# ---- state shared with the main process ------------------------------------------------------------
+def test_worker_counters_are_summed_and_survive_worker_exit() -> None:
     page, one, two = Metrics(), Metrics(), Metrics()
-    givers = [(MetricsReporter(each), MetricsMerger(page)) for each in (one, two)]
+    pairs = [(MetricsReporter(each), MetricsMerger(page)) for each in (one, two)]
     for each, n in ((one, 3), (two, 5)):
         for _ in range(n):
             each.requests.request("PutObject", 200, 0.02)
             each.requests.in_flight("PutObject", 1)
             each.drives.disk_check(0.1)
-    for _ in range(2):  # the second time there is nothing new
-        for giver, taker in givers:
-            taker.add(giver.take())
+    for _ in range(2):  # the second report is empty
+        for reporter, merger in pairs:
+            merger.add(reporter.take())
     text = page.render().decode()
     assert 'holdfast_requests_total{operation="PutObject",status="200"} 8.0' in text
     assert 'holdfast_request_duration_seconds_count{operation="PutObject"} 8.0' in text
     assert 'holdfast_requests_in_flight{operation="PutObject"} 8.0' in text
-    assert "rustfs_disk_state_check_duration_seconds_count 0.0" in text  # the node's own business
-    givers[1][1].forget()
+    # Reported by the main process only.
+    assert "rustfs_disk_state_check_duration_seconds_count 0.0" in text
+    pairs[1][1].forget()
     text = page.render().decode()
     assert 'holdfast_requests_total{operation="PutObject",status="200"} 8.0' in text
     assert 'holdfast_requests_in_flight{operation="PutObject"} 3.0' in text
 
 
-async def test_a_relayed_request_is_answered_as_if_it_had_come_there() -> None:
+async def test_relay_preserves_request_and_response() -> None:
     async def app(scope: Scope, receive: Receive, send: Send) -> None:
         body = (await receive())["body"]
         shown = f"{scope['method']} {scope['path']} {scope['client'][0]} ".encode()
@@ -153,7 +154,7 @@ async def test_a_relayed_request_is_answered_as_if_it_had_come_there() -> None:
     assert sent[0]["status"] == 503
 
 
-def test_news_of_epochs_is_told_once() -> None:
+def test_written_epochs_are_forwarded_once() -> None:
     own, worker = SharedEpochCache(forward_observed=True), SharedEpochCache(forward_observed=False)
     worker.wrote(0, b"k", b"e" * 24, is_object=True)
     worker.observe_commit(0, b"other", b"e" * 24, is_object=True)
@@ -163,19 +164,19 @@ def test_news_of_epochs_is_told_once() -> None:
     assert own.take() == written
 
 
-def test_no_two_processes_of_a_node_have_the_same_owners_of_locks() -> None:
+def test_lock_owner_ids_identify_their_process() -> None:
     service = 1 << 62
     for number in (0, 1, 2, 1 << 19):
         for attempt in (first_owner(number) + 1, service + first_owner(number) + 12345):
             assert owner_process(attempt) == number
 
 
-# ---- how many there are ------------------------------------------------------------------------------
+# ---- worker count ----------------------------------------------------------------------------------
 @pytest.mark.parametrize(
     ("cores", "memory_mib", "expected"),
     [(1, 4096, 1), (2, 4096, 1), (4, 4096, 4), (16, 512, 1), (16, 8192, 16), (4, 256, 1)],
 )
-def test_there_are_as_many_workers_as_cores_and_memory_for_them(
+def test_default_worker_count_is_limited_by_cores_and_memory(
     monkeypatch: pytest.MonkeyPatch, cores: int, memory_mib: int, expected: int
 ) -> None:
     monkeypatch.setattr(resources, "cores", lambda: cores)
@@ -184,7 +185,7 @@ def test_there_are_as_many_workers_as_cores_and_memory_for_them(
 
 
 @pytest.mark.parametrize(
-    ("cores", "machine_gib", "said", "count", "limit_mib"),
+    ("cores", "machine_gib", "variables", "count", "limit_mib"),
     [
         (16, 64, {}, 16, 8192),
         (16, 8, {}, 4, 2048),
@@ -195,8 +196,8 @@ def test_there_are_as_many_workers_as_cores_and_memory_for_them(
         (16, 64, {"HOLDFAST_MEMORY_LIMIT": "512MiB"}, 1, 512),
     ],
 )
-def test_a_node_uses_the_cores_of_its_machine_unless_it_is_told_otherwise(
-    monkeypatch, cores, machine_gib, said, count, limit_mib
+def test_worker_count_and_memory_limit_default_to_the_machine(
+    monkeypatch, cores, machine_gib, variables, count, limit_mib
 ) -> None:
     monkeypatch.setattr(resources, "cores", lambda: cores)
     monkeypatch.setattr(resources, "memory_bytes", lambda: machine_gib << 30)
@@ -205,7 +206,7 @@ def test_a_node_uses_the_cores_of_its_machine_unless_it_is_told_otherwise(
         "HOLDFAST_ROOT_USER": "root-of-it",
         "HOLDFAST_ROOT_PASSWORD": "a long enough password",
     }
-    settings = load(environ=needed | said)
+    settings = load(environ=needed | variables)
     assert (settings.workers, settings.memory_limit_bytes) == (count, limit_mib * MIB)
 
 
@@ -233,13 +234,13 @@ def test_a_node_uses_the_cores_of_its_machine_unless_it_is_told_otherwise(
     ],
     ids=["container", "systemd unit", "container of cgroup v1"],
 )
-def test_control_groups_say_what_a_node_is_given(monkeypatch, tmp_path, groups, files) -> None:
+def test_cgroup_limits_are_detected(monkeypatch, tmp_path, groups, files) -> None:
     monkeypatch.setattr("os.sched_getaffinity", lambda _: range(16))
     assert resources.cores(tmp_path) == 16
-    there = {f"sys/fs/cgroup/{name}": said for name, said in files.items()}
-    for name, said in (there | {"proc/self/cgroup": groups}).items():
+    there = {f"sys/fs/cgroup/{name}": value for name, value in files.items()}
+    for name, value in (there | {"proc/self/cgroup": groups}).items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(f"{said}\n")
+        (tmp_path / name).write_text(f"{value}\n")
     assert (resources.cores(tmp_path), resources.memory_bytes(tmp_path)) == (3, 64 * MIB)
 
 

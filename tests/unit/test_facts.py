@@ -1,4 +1,4 @@
-"""How often peers are asked for what the console shows: seldom, unless somebody looks or something is wrong."""
+"""Tests that peers are polled for status reports rarely, unless the status is viewed or repair is active."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PEERS = ("b:1", "c:1")
 
 
 class Node:
-    """As much of a node as a view asks for; `now` is its clock."""
+    """The parts of a node that `StatusExchange` uses, with `now` as the clock."""
 
     def __init__(self) -> None:
         self.now = 1000.0
@@ -39,7 +39,7 @@ class Node:
 
 
 async def rounds(facts: StatusExchange, node: Node, seconds: float) -> int:
-    """-> how many rounds of questions went out in so long."""
+    """Advances the clock and returns the number of polling rounds."""
     before = node.asked
     for _ in range(round(seconds / STATUS_REPORT_INTERVAL_S)):
         node.now += STATUS_REPORT_INTERVAL_S
@@ -52,14 +52,14 @@ def node() -> Node:
     return Node()
 
 
-async def test_a_quiet_cluster_is_asked_seldom(node: Node) -> None:
+async def test_idle_cluster_is_polled_rarely(node: Node) -> None:
     facts = StatusExchange(node)  # type: ignore[arg-type]
     await facts.poll(node.now + 2)
-    assert node.asked == len(PEERS), "the first round comes at once"
+    assert node.asked == len(PEERS), "the first round is immediate"
     assert await rounds(facts, node, 10 * STATUS_REPORT_IDLE_INTERVAL_S) == 10
 
 
-async def test_who_looks_sees_what_is_a_second_old(node: Node) -> None:
+async def test_viewing_the_status_increases_the_poll_rate(node: Node) -> None:
     facts = StatusExchange(node)  # type: ignore[arg-type]
     await rounds(facts, node, 20)
     facts.mark_viewed()
@@ -69,7 +69,7 @@ async def test_who_looks_sees_what_is_a_second_old(node: Node) -> None:
 
 
 @pytest.mark.parametrize("wrong", [{"queue": 1}, {"undecided": 1}])
-async def test_repair_is_watched_closely(node: Node, wrong: dict[str, int]) -> None:
+async def test_active_repair_increases_the_poll_rate(node: Node, wrong: dict[str, int]) -> None:
     facts = StatusExchange(node)  # type: ignore[arg-type]
     node.facts = NodeReport((), **wrong)
     assert await rounds(facts, node, 20) == 20
@@ -77,7 +77,7 @@ async def test_repair_is_watched_closely(node: Node, wrong: dict[str, int]) -> N
     assert await rounds(facts, node, 20) <= 5
 
 
-async def test_a_living_peer_that_was_never_heard_is_asked_again(node: Node) -> None:
+async def test_online_peer_without_a_report_is_polled_immediately(node: Node) -> None:
     facts = StatusExchange(node)  # type: ignore[arg-type]
     node.membership.alive = lambda: PEERS[:1]
     await rounds(facts, node, 5)
@@ -88,9 +88,9 @@ async def test_a_living_peer_that_was_never_heard_is_asked_again(node: Node) -> 
     assert node.asked - before == len(PEERS)
 
 
-@pytest.mark.parametrize(("left_out", "said"), [(True, "unformatted"), (False, "starting")])
-def test_an_empty_drive_asks_for_help_only_where_it_is_left_out(
-    node: Node, left_out: bool, said: str
+@pytest.mark.parametrize(("left_out", "state"), [(True, "unformatted"), (False, "starting")])
+def test_empty_drive_is_reported_unformatted_only_if_bootstrap_skipped_it(
+    node: Node, left_out: bool, state: str
 ) -> None:
     drive = LocalDrive(
         index=1,
@@ -104,5 +104,5 @@ def test_an_empty_drive_asks_for_help_only_where_it_is_left_out(
     )
     node.gate = SimpleNamespace(local_drives=lambda: (drive,))
     node.bootstrap = SimpleNamespace(left_empty={1} if left_out else set())
-    (told,) = StatusExchange(node).own().drives  # type: ignore[arg-type]
-    assert told.state == said
+    (reported,) = StatusExchange(node).own().drives  # type: ignore[arg-type]
+    assert reported.state == state

@@ -1,4 +1,4 @@
-"""Live, ready and cluster health, decided from what a node knows anyway."""
+"""Tests liveness, readiness and cluster health, which a node computes from its local state."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ EIGHT = SetLayout(index=0, k=8, drives=dict.fromkeys(NODES, 4))
 TWELVE = SetLayout(index=0, k=12, drives=dict.fromkeys(NODES, 4))
 
 
-def snap(dark: int = 0, shape: SetLayout = EIGHT, **changes: object) -> Snapshot:
+def snap(down: int = 0, layout: SetLayout = EIGHT, **changes: object) -> Snapshot:
     values: dict[str, object] = {
         "me": NODES[0],
         "nodes": NODES,
-        "alive": frozenset(NODES[: len(NODES) - dark]),
-        "sets": (shape,),
+        "alive": frozenset(NODES[: len(NODES) - down]),
+        "sets": (layout,),
     }
     return Snapshot(**(values | changes))  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
-    ("shape", "dark", "reads", "writes", "spare_me"),
+    ("layout", "down", "reads", "writes", "can_stop"),
     [
         (EIGHT, 0, True, True, True),
         (EIGHT, 1, True, True, False),
@@ -40,13 +40,15 @@ def snap(dark: int = 0, shape: SetLayout = EIGHT, **changes: object) -> Snapshot
         (TWELVE, 2, False, False, False),
     ],
 )
-def test_four_nodes(shape: SetLayout, dark: int, reads: bool, writes: bool, spare_me: bool) -> None:
-    seen = snap(dark, shape)
+def test_four_nodes(
+    layout: SetLayout, down: int, reads: bool, writes: bool, can_stop: bool
+) -> None:
+    seen = snap(down, layout)
     assert health.ready(seen)[0] is reads
     assert health.cluster_read(seen)[0] is reads
     assert health.ready_write(seen)[0] is writes
     assert health.cluster(seen, False)[0] is writes
-    assert health.cluster(seen, True)[0] is spare_me
+    assert health.cluster(seen, True)[0] is can_stop
     assert health.live(seen)[0] is True
 
 
@@ -58,16 +60,16 @@ def test_tolerances_are_counted_in_drives() -> None:
     assert EIGHT.margin_wanted == 4
 
 
-def test_drives_that_do_not_work_count_like_absent_ones() -> None:
+def test_failed_drives_count_as_offline() -> None:
     seen = snap(1, offline={(NODES[0], 0): 2, (NODES[1], 0): 2})
     assert set_health(seen)[0].online == 8
     assert health.ready(seen)[0] and not health.ready_write(seen)[0]
-    # A dark node's drives are not taken away twice, and no node can lose more than it has.
+    # Drives of an offline node are not subtracted twice, and a node cannot lose more drives than it has.
     assert set_health(snap(1, offline={(NODES[3], 0): 4}))[0].online == 12
     assert set_health(snap(0, offline={(NODES[3], 0): 9}))[0].online == 12
 
 
-def test_one_bad_set_spoils_the_answer_and_is_named() -> None:
+def test_one_set_without_quorum_fails_the_check_and_is_named() -> None:
     other = SetLayout(index=1, k=8, drives=dict.fromkeys(NODES, 4))
     offline = {(node, 1): 2 for node in NODES} | {(NODES[0], 1): 3}
     seen = snap(0, sets=(EIGHT, other), offline=offline)
@@ -77,11 +79,11 @@ def test_one_bad_set_spoils_the_answer_and_is_named() -> None:
     assert [s["online"] for s in details["sets"]] == [16, 7]
 
 
-def test_a_lost_lock_quorum_stops_writes_where_drives_alone_would_do() -> None:
-    # Two nodes with many drives, three that hold none: the set is whole, the lock servers are not.
+def test_lost_lock_quorum_blocks_writes_despite_drive_quorum() -> None:
+    # Two nodes hold all drives and three hold none, so the set is healthy without a lock quorum.
     nodes = ("a:1", "b:1", "c:1", "d:1", "e:1")
-    shape = SetLayout(index=0, k=2, drives={"a:1": 2, "b:1": 2})
-    seen = Snapshot(me="a:1", nodes=nodes, alive=frozenset(nodes[:2]), sets=(shape,))
+    layout = SetLayout(index=0, k=2, drives={"a:1": 2, "b:1": 2})
+    seen = Snapshot(me="a:1", nodes=nodes, alive=frozenset(nodes[:2]), sets=(layout,))
     assert set_health(seen)[0].write_tolerance == 1
     fine, details = health.ready_write(seen)
     assert not fine and details["reasons"] == ["1 lock servers are missing for a quorum"]
@@ -100,7 +102,7 @@ def test_a_lost_lock_quorum_stops_writes_where_drives_alone_would_do() -> None:
         ({"sets": (), "not_ready_reason": "waiting for n4"}, "waiting for n4"),
     ],
 )
-def test_what_makes_a_node_unready_is_said(changes: dict[str, object], reason: str) -> None:
+def test_not_ready_reason_is_reported(changes: dict[str, object], reason: str) -> None:
     seen = snap(0, **changes)  # type: ignore[arg-type]
     for answer in (health.ready(seen), health.ready_write(seen)):
         assert not answer[0]
@@ -108,21 +110,21 @@ def test_what_makes_a_node_unready_is_said(changes: dict[str, object], reason: s
     assert health.live(seen)[0]
 
 
-def test_a_node_may_not_go_while_the_lock_server_of_another_recovers() -> None:
+def test_maintenance_check_fails_while_another_lock_server_recovers() -> None:
     assert health.cluster(snap(lock_servers=4), True)[0]
     assert health.cluster(snap(lock_servers=3), False)[0]
     fine, details = health.cluster(snap(lock_servers=3), True)
     assert not fine and "1 lock servers are missing for a quorum" in details["reasons"]
 
 
-def test_a_node_that_is_unready_itself_may_still_find_the_cluster_healthy() -> None:
+def test_unready_node_can_report_a_healthy_cluster() -> None:
     seen = snap(0, not_ready_reason="stopping")
     assert health.cluster(seen, False)[0] and health.cluster_read(seen)[0]
     assert not health.ready(seen)[0]
 
 
 def test_single_node() -> None:
-    shape = SetLayout(index=0, k=2, drives={"n": 4})
+    layout = SetLayout(index=0, k=2, drives={"n": 4})
     for offline, reads, writes in (
         (0, True, True),
         (1, True, True),
@@ -133,20 +135,20 @@ def test_single_node() -> None:
             me="n",
             nodes=("n",),
             alive=frozenset({"n"}),
-            sets=(shape,),
+            sets=(layout,),
             offline={("n", 0): offline},
         )
         assert (health.ready(seen)[0], health.ready_write(seen)[0]) == (reads, writes), offline
         assert not health.cluster(seen, True)[0]
 
 
-def test_losing_more_never_makes_healthier() -> None:
-    for k, dark in itertools.product(range(8, 17), range(4)):
-        shape = SetLayout(index=0, k=k, drives=dict.fromkeys(NODES, 4))
-        now, later = snap(dark, shape), snap(min(dark + 1, 3), shape)
-        for judge in (health.ready, health.ready_write, health.cluster_read):
-            assert judge(now)[0] >= judge(later)[0]
-        # Whoever can write can read.
+def test_more_failures_never_improve_health() -> None:
+    for k, down in itertools.product(range(8, 17), range(4)):
+        layout = SetLayout(index=0, k=k, drives=dict.fromkeys(NODES, 4))
+        now, later = snap(down, layout), snap(min(down + 1, 3), layout)
+        for check in (health.ready, health.ready_write, health.cluster_read):
+            assert check(now)[0] >= check(later)[0]
+        # Write readiness implies read readiness.
         assert health.ready(now)[0] >= health.ready_write(now)[0]
 
 
@@ -155,17 +157,17 @@ def test_a_snapshot_without_its_own_node_is_refused() -> None:
         snap(0, alive=frozenset(NODES[1:]))
 
 
-def test_health_looks_anew_at_each_question() -> None:
-    dark = [0]
-    found: ports.Health = Health(lambda: snap(dark[0]))
+def test_each_health_request_takes_a_new_snapshot() -> None:
+    down = [0]
+    found: ports.Health = Health(lambda: snap(down[0]))
     assert found.ready_write()[0] and found.cluster(True)[0]
-    dark[0] = 2
+    down[0] = 2
     assert not found.ready_write()[0] and found.ready()[0] and found.cluster_read()[0]
     assert found.live()[0]
 
 
-def test_a_peer_that_beats_but_is_not_linked_yet_serves_no_read() -> None:
-    """Heartbeats have a lane of their own; a read sent to such a peer would fail at once."""
+def test_peer_with_heartbeats_but_no_link_does_not_count_for_reads() -> None:
+    """Heartbeats use a separate connection, so a read sent to such a peer would fail immediately."""
     names, linked = ("a", "b", "c", "d"), {"b": False, "c": False, "d": False}
     view = SimpleNamespace(
         index=0,
@@ -187,7 +189,7 @@ def test_a_peer_that_beats_but_is_not_linked_yet_serves_no_read() -> None:
                 lock_servers=names,
                 views=[view],
                 online=lambda _view: frozenset(range(16)),
-                filling=lambda _view: frozenset(),
+                rebuilding_slots=lambda _view: frozenset(),
             ),
             lock_servers=lambda: 4,
             identity=SimpleNamespace(ready=True),

@@ -1,4 +1,4 @@
-"""What nodes remember of the last hours, and how it is put together."""
+"""Tests each node's recent metrics history and its aggregation across nodes."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def clock() -> Clock:
     return Clock()
 
 
-def test_a_step_has_what_happened_in_it(clock: Clock) -> None:
+def test_step_counts_the_events_of_its_interval(clock: Clock) -> None:
     metrics = Metrics()
     past = History(metrics, clock)  # type: ignore[arg-type]
     past.run_once()
@@ -54,14 +54,14 @@ def test_a_step_has_what_happened_in_it(clock: Clock) -> None:
     assert past.page(coarse=True).steps == ()
 
 
-def test_it_is_bounded_and_leaves_out_what_was_not_seen(clock: Clock) -> None:
+def test_history_is_bounded_and_survives_pauses_and_clock_changes(clock: Clock) -> None:
     past = History(Metrics(), clock)  # type: ignore[arg-type]
     for _ in range(HISTORY_HOURS * 3600 // 5 + 1000):
         past.run_once()
         clock.at += 5
     assert len(past.page(coarse=False).steps) == HISTORY_MINUTES * 60 // HISTORY_FINE_S
     assert len(past.page(coarse=True).steps) == HISTORY_HOURS * 3600 // HISTORY_COARSE_S
-    clock.at += 10 * HISTORY_FINE_S  # the node stood still
+    clock.at += 10 * HISTORY_FINE_S  # the node was paused
     past.run_once()
     last, newest = past.page(coarse=False).steps[-2:]
     assert newest.at_s - last.at_s == HISTORY_FINE_S and newest.seconds > 10 * HISTORY_FINE_S
@@ -73,9 +73,9 @@ def test_it_is_bounded_and_leaves_out_what_was_not_seen(clock: Clock) -> None:
     assert times == sorted(set(times))
 
 
-# ---- of several nodes ------------------------------------------------------------------------------------
+# ---- aggregation ----------------------------------------------------------------------------------------
 def page(*steps: tuple[int, int], ahead_s: int = 0) -> HistoryPage:
-    """(number of the step, requests), each of ten seconds."""
+    """Builds a page of ten-second steps from (step number, request count) pairs."""
     return HistoryPage(
         BEGAN_S + 100 + ahead_s,
         10,
@@ -105,7 +105,7 @@ def node_with(pages: dict[str, Any], alive: tuple[str, ...]) -> tuple[Any, Any]:
     return node, SimpleNamespace(history=lambda order: pages["a:1"])
 
 
-async def test_whose_part_is_missing_is_said_and_nothing_is_filled_in() -> None:
+async def test_missing_nodes_are_named_and_gaps_stay_empty() -> None:
     pages = {"a:1": page((0, 10), (1, 20), (4, 40)), "b:1": page((1, 30)), "d:1": None}
     node, facts = node_with(pages, ("b:1", "d:1"))
     found = await history(node, facts, "", coarse=False, deadline=5.0)
@@ -121,7 +121,7 @@ async def test_whose_part_is_missing_is_said_and_nothing_is_filled_in() -> None:
     assert found.sync_p99_s == (None,) * 5, "no sync was measured"
 
 
-async def test_a_node_whose_clock_is_wrong_lies_where_it_belongs() -> None:
+async def test_clock_skew_is_corrected() -> None:
     pages = {"a:1": page((0, 10)), "b:1": page((0, 10), ahead_s=3600)}
     node, facts = node_with(pages, ("b:1",))
     found = await history(node, facts, "", coarse=False, deadline=5.0)

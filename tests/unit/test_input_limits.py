@@ -1,4 +1,4 @@
-"""Input above a limit is refused and never cut, and docs/LIMITS.md states the limits of the code."""
+"""Tests that input above a limit is rejected rather than truncated, and that docs/LIMITS.md matches the code."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def serve() -> Iterator[Callable[[Respond], str]]:
         server.shutdown()
 
 
-def test_a_command_never_takes_part_of_a_response_for_the_whole(
+def test_cli_rejects_oversized_or_truncated_response(
     serve: Callable[[Respond], str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(client, "MAX_ADMIN_RESPONSE_BYTES", 100)

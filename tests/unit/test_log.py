@@ -1,4 +1,4 @@
-"""Log lines: JSON, their fixed members, the request's id, and no secrets."""
+"""Tests the JSON log format, request ids and the redaction of secrets."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def lines(stream: io.StringIO) -> list[dict[str, Any]]:
     return [json.loads(line) for line in stream.getvalue().splitlines()]
 
 
-def test_a_line_has_its_fixed_members_first(stream: io.StringIO) -> None:
+def test_fixed_fields_come_first(stream: io.StringIO) -> None:
     token = log.request_id.set("4f21")
     log.get_logger("holdfast.s3").warning("slow", seconds=2.5)
     log.request_id.reset(token)
@@ -51,7 +51,7 @@ def test_a_line_has_its_fixed_members_first(stream: io.StringIO) -> None:
     }
 
 
-def test_a_logger_made_before_the_set_up_follows_it() -> None:
+def test_logger_created_before_configuration_uses_it() -> None:
     early = log.get_logger("early")
     out = io.StringIO()
     try:
@@ -95,7 +95,7 @@ class Credentials:
         "x-amz-security-token",
     ],
 )
-def test_secrets_never_show(stream: io.StringIO, key: str) -> None:
+def test_secrets_are_masked(stream: io.StringIO, key: str) -> None:
     log.get_logger("x").info("e", **{key: "hunter2"})
     log.get_logger("x").info("e", headers={"Host": "h", key: "hunter2"})
     log.get_logger("x").info("e", deep=[{"a": ({key: b"hunter2"},)}])
@@ -127,7 +127,7 @@ def test_exceptions_are_one_line(stream: io.StringIO) -> None:
     assert "RuntimeError: broken" in line["exception"]
 
 
-def test_standard_logging_comes_out_alike(stream: io.StringIO) -> None:
+def test_standard_logging_has_the_same_format(stream: io.StringIO) -> None:
     logging.getLogger("library").info("connected")
     logging.getLogger("library").warning("lost %s", "it")
     logging.getLogger("library").critical("dead")
@@ -159,7 +159,7 @@ async def test_request_ids_do_not_leak_between_tasks(stream: io.StringIO) -> Non
     }
 
 
-def test_a_broken_stream_stops_nobody() -> None:
+def test_broken_stream_does_not_raise() -> None:
     class Full(io.StringIO):
         def write(self, text: str) -> int:
             raise OSError(28, "No space left on device")

@@ -1,4 +1,4 @@
-"""MinIO's administration protocol, as its clients speak it. `tests/compat/test_madmin.py` has one of them."""
+"""Tests the MinIO admin API. tests/compat/test_madmin.py runs a real client against it."""
 
 from __future__ import annotations
 
@@ -28,13 +28,14 @@ async def with_ann(world: MinioAdminServer, **wanted: str) -> None:
 
 
 # ---- users, groups, policies ---------------------------------------------------------------------------
-async def test_a_user_from_his_secret_to_his_end() -> None:
+async def test_user_lifecycle() -> None:
     world = MinioAdminServer()
     assert await world.request_json("GET", "list-users") == {}
     await with_ann(world, policy="consoleAdmin")
     user = (await world.ask("GET", "user-info", accessKey="ann")).json()
     assert (user["policyName"], user["status"], user["memberOf"]) == ("consoleAdmin", "enabled", [])
-    assert list(await world.request_json("GET", "list-users", who=ANN)) == ["ann"]  # he may all
+    # Ann is an admin.
+    assert list(await world.request_json("GET", "list-users", who=ANN)) == ["ann"]
     new = ("ann", "another-secret")
     body = {"secretKey": new[1], "status": "enabled"}
     assert (
@@ -50,7 +51,7 @@ async def test_a_user_from_his_secret_to_his_end() -> None:
     assert code_of(gone) == (404, "XMinioAdminNoSuchUser")
 
 
-async def test_groups_come_with_their_first_members_and_go_without_the_last() -> None:
+async def test_group_lifecycle() -> None:
     world = MinioAdminServer()
     await with_ann(world)
     members = {"group": "press", "members": ["ann"], "groupStatus": "enabled", "isRemove": False}
@@ -66,12 +67,12 @@ async def test_groups_come_with_their_first_members_and_go_without_the_last() ->
     assert attached["policiesAttached"] == ["readwrite"]
     group = (await world.ask("GET", "group", group="press")).json()
     assert (group["members"], group["policy"], group["status"]) == (["ann"], "readwrite", "enabled")
-    nobody = {**members, "members": [], "isRemove": True}
-    full = await world.ask("PUT", "update-group-members", nobody)
+    no_members = {**members, "members": [], "isRemove": True}
+    full = await world.ask("PUT", "update-group-members", no_members)
     assert code_of(full) == (400, "XMinioAdminGroupNotEmpty")
     off = await world.ask("PUT", "set-group-status", group="press", status="disabled")
     assert code_of(off) == (501, "NotImplemented")
-    for body in ({**members, "isRemove": True}, nobody):
+    for body in ({**members, "isRemove": True}, no_members):
         assert (await world.ask("PUT", "update-group-members", body)).status_code == 200
     assert code_of(await world.ask("GET", "group", group="press")) == (
         404,
@@ -79,8 +80,8 @@ async def test_groups_come_with_their_first_members_and_go_without_the_last() ->
     )
 
 
-async def test_terraforms_provider_finds_its_words() -> None:
-    """It takes a resource out of its state by the message, and sends a policy without statements for none."""
+async def test_responses_match_what_the_terraform_provider_expects() -> None:
+    """The provider recognizes a deleted resource by the message, and sends an empty policy to mean no policy."""
     world = MinioAdminServer()
     await with_ann(world)
     gone = await world.ask("GET", "group", group="press")
@@ -97,14 +98,14 @@ async def test_terraforms_provider_finds_its_words() -> None:
     assert (found["impliedPolicy"], found["accountStatus"]) == (True, "off")
 
 
-async def test_policies_are_taken_in_their_language_and_kept_as_they_came() -> None:
+async def test_minio_policies_are_accepted_and_stored_verbatim() -> None:
     world = MinioAdminServer()
     await with_ann(world)
     text = json.dumps(READ, indent=4).encode()
     assert (await world.ask("PUT", "add-canned-policy", text, name="docs")).status_code == 200
     assert (await world.ask("GET", "info-canned-policy", name="docs")).content == text
-    told = (await world.ask("GET", "info-canned-policy", name="docs", v="2")).json()
-    assert (told["PolicyName"], told["Policy"]) == ("docs", READ)
+    info = (await world.ask("GET", "info-canned-policy", name="docs", v="2")).json()
+    assert (info["PolicyName"], info["Policy"]) == ("docs", READ)
     listed = (await world.ask("GET", "list-canned-policies")).json()
     assert {"docs", "consoleAdmin", "readwrite"} <= listed.keys() and "admin" not in listed
     lost = await world.ask("PUT", "add-canned-policy", allow("admin:SetTier"), name="tiers")
@@ -138,7 +139,7 @@ async def test_policies_are_taken_in_their_language_and_kept_as_they_came() -> N
 
 
 # ---- access keys ---------------------------------------------------------------------------------------
-async def test_an_access_key_of_a_user() -> None:
+async def test_service_account_lifecycle() -> None:
     world = MinioAdminServer()
     await with_ann(world, policy="consoleAdmin")
     wanted = {"policy": READ, "accessKey": "LESS", "secretKey": "less-secret", "name": "backup"}
@@ -160,15 +161,15 @@ async def test_an_access_key_of_a_user() -> None:
     assert (
         await world.ask("DELETE", "delete-service-account", accessKey="LESS")
     ).status_code == 204
-    for identifier in ("LESS", "ann"):  # the user's own is no service account
+    for identifier in ("LESS", "ann"):  # ann's own key is not a service account
         gone = await world.ask("GET", "info-access-key", accessKey=identifier)
         assert code_of(gone) == (404, "XMinioInvalidIAMCredentials")
     none = await world.ask("PUT", "add-service-account", {"name": "x"}, sealed=True)
-    assert code_of(none) == (501, "NotImplemented") and "name a user" in none.text
+    assert code_of(none) == (501, "NotImplemented") and "specify a user" in none.text
 
 
 # ---- the cluster ---------------------------------------------------------------------------------------
-async def test_the_cluster_in_their_words() -> None:
+async def test_cluster_info_and_restart() -> None:
     world = MinioAdminServer()
     info = (await world.ask("GET", "info", metrics="false")).json()
     assert (info["mode"], info["backend"]["onlineDisks"], len(info["servers"])) == ("online", 16, 4)
@@ -182,7 +183,7 @@ async def test_the_cluster_in_their_words() -> None:
     assert dry.json()["dryRun"] and world.restarts.names == ()
     done = (await world.ask("POST", path, **restart)).json()
     assert [each["host"] for each in done["results"]] == list(world.restarts.names)
-    assert world.restarts.names[-1] == world.view.facts.node  # the one that was asked comes last
+    assert world.restarts.names[-1] == world.view.facts.node  # the coordinator restarts last
     assert code_of(await world.ask("POST", path, action="stop"))[1] == "NotImplemented"
 
 
@@ -200,7 +201,7 @@ async def test_quotas_of_buckets() -> None:
     assert code_of(rate) == (501, "NotImplemented")
 
 
-async def test_all_identities_go_in_and_out() -> None:
+async def test_identity_import_and_export() -> None:
     world = MinioAdminServer()
     done = (await world.ask("PUT", "import-iam-v2", iam_archive())).json()
     assert done["added"] == {
@@ -219,7 +220,7 @@ async def test_all_identities_go_in_and_out() -> None:
     assert code_of(refused) == (409, "ImportRefused") and "uid=eva" in refused.text
 
 
-# ---- who may, and what is refused ----------------------------------------------------------------------
+# ---- authorization and invalid requests ----------------------------------------------------------------
 READS = [
     ("GET", "info", {}),
     ("GET", "storageinfo", {}),
@@ -249,7 +250,7 @@ READS = [
 ]
 
 
-async def test_who_has_no_rights_gets_nothing_by_this_door() -> None:
+async def test_user_without_permissions_is_denied_on_every_route() -> None:
     world = MinioAdminServer()
     await with_ann(world)
     for method, path, query in READS:
@@ -275,7 +276,7 @@ async def test_who_has_no_rights_gets_nothing_by_this_door() -> None:
     assert asked == ROUTES.keys()
 
 
-async def test_what_a_bad_client_sends_is_refused_by_what_is_wrong() -> None:
+async def test_invalid_request_error_names_the_problem() -> None:
     world = MinioAdminServer()
     plain = await world.ask("PUT", "add-user", {"secretKey": "x" * 9}, accessKey="bob")
     assert code_of(plain) == (400, "XMinioAdminInvalidArgument")
@@ -286,27 +287,27 @@ async def test_what_a_bad_client_sends_is_refused_by_what_is_wrong() -> None:
     assert "8 to 128" in short.text
     assert code_of(await world.ask("GET", "speedtest")) == (501, "NotImplemented")
     large = await world.ask("PUT", "add-canned-policy", b" " * 70_000, name="p")
-    assert "bytes at the most" in large.text
+    assert "must not exceed" in large.text
 
 
 async def test_a_bucket_may_be_called_minio() -> None:
-    """S3's clients sign for a region, those of this protocol for none."""
+    """S3 clients sign with a region, and MinIO admin clients without one."""
     world = MinioAdminServer()
-    door = world.s3.madmin
-    assert door is not None
+    dispatcher = world.s3.madmin
+    assert dispatcher is not None
     path = b"/minio/admin/v3/info"
 
     def scope(credential: bytes) -> dict[str, Any]:
         value = b"AWS4-HMAC-SHA256 Credential=k/20260101/" + credential + b"/aws4_request, x"
         return {"raw_path": path, "headers": [(b"authorization", value)]}
 
-    assert door.takes(scope(b"/s3"))
-    assert not door.takes(scope(b"us-east-1/s3"))
-    assert not door.takes({"raw_path": path, "headers": []})
+    assert dispatcher.takes(scope(b"/s3"))
+    assert not dispatcher.takes(scope(b"us-east-1/s3"))
+    assert not dispatcher.takes({"raw_path": path, "headers": []})
 
 
 # ---- encryption ----------------------------------------------------------------------------------------
-def test_bodies_open_with_their_secret_alone() -> None:
+def test_encrypted_body_needs_its_secret_and_detects_tampering() -> None:
     head = bytes(32) + b"\x02" + bytes(8)
     for size in (0, 1, 16 * 1024, 16 * 1024 + 1, 40_000):
         data = seal("secret", head, bytes(size))
@@ -319,15 +320,15 @@ def test_bodies_open_with_their_secret_alone() -> None:
 
 
 @pytest.mark.parametrize("algorithm", [0, 1])
-def test_bodies_of_todays_clients_open(algorithm: int) -> None:
-    """Their keys take 64 MiB to derive, so these are few."""
+def test_argon2_bodies_are_decrypted(algorithm: int) -> None:
+    """Key derivation takes 64 MiB, so there are few cases."""
     data = seal("secret", bytes(32) + bytes([algorithm]) + bytes(8), b"users")
     assert unseal("secret", data) == b"users"
 
 
 # ---- restarting ----------------------------------------------------------------------------------------
 class Restarting(FakeView):
-    """Nodes that are away for a moment, and cannot be spared at first."""
+    """A cluster that rejects the first restart and whose nodes are briefly offline after each restart."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -359,7 +360,7 @@ async def test_nodes_restart_one_after_another(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr("node.limits.NODE_POLL_INTERVAL_S", 0.001)
     monkeypatch.setattr("node.limits.REPAIR_STATUS_DELAY_S", 0.002)
     view = Restarting()
-    restarts = RollingRestart(view, LoopClock(), _Silent())
+    restarts = RollingRestart(view, LoopClock(), NullLog())
     with pytest.raises(CodedError, match="misses"):
         await restarts.begin(("a", "b"), deadline=9.0)
     await restarts.begin(("a", "b"), deadline=9.0)
@@ -371,6 +372,6 @@ async def test_nodes_restart_one_after_another(monkeypatch: pytest.MonkeyPatch) 
     assert view.asked == [("restart", "a"), ("restart", "b")]
 
 
-class _Silent:
+class NullLog:
     def info(self, *_: object, **__: object) -> None: ...
     def error(self, *_: object, **__: object) -> None: ...

@@ -1,4 +1,4 @@
-"""What a node takes is counted with the processes of its drives."""
+"""Tests that a node's memory usage includes its child processes."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from node.runtime.memory import used_bytes
 HOLD = "held = b'x' * (60 << 20); print(len(held), flush=True); input()"
 
 
-def test_children_count() -> None:
+def test_memory_usage_includes_child_processes() -> None:
     before = used_bytes()
     assert before > 10 * MIB
     with subprocess.Popen(

@@ -1,4 +1,4 @@
-"""The correlator of failures: windows, counting once, clearing."""
+"""Tests the detection of cascading failures: time windows, deduplication and clearing."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def test_an_effect_counts_within_its_window_and_not_after(pattern: Pattern) -> N
     assert reversed_order.note(pattern.cause, 1.0) == ()
 
 
-def test_windows_are_those_of_the_design() -> None:
+def test_pattern_windows() -> None:
     peer, lock = Event.PEER_UNREACHABLE, Event.LOCK_TIMEOUT
     assert {(p.cause, p.effect): p.window_s for p in PATTERNS} == {
         (peer, lock): 30,

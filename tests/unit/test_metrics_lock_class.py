@@ -1,11 +1,11 @@
-"""Locks are counted by class of resource, so that the alerts on identity locks see identity locks."""
+"""Tests the classification of locks by resource, which the IAM lock alerts depend on."""
 
 from __future__ import annotations
 
 import pytest
-from node.observe.metrics.locks import LOCK_CLASSES
 
 from node.identity.directory_encryption import DOCUMENT
+from node.observe.metrics.locks import LOCK_CLASSES
 from node.quorum.key_locks import lock_class
 from node.quorum.sets import SYSTEM_BUCKET
 

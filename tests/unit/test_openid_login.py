@@ -76,10 +76,10 @@ async def begin(client: httpx.AsyncClient, **query: str) -> dict[str, str]:
     ("claims", "why"),
     [
         ({}, ""),
-        ({"nonce": "of another"}, "of another login"),
-        ({"aud": "elsewhere"}, "meant for another client"),
-        ({"azp": "other"}, "given to another client"),
-        ({"iss": "https://else"}, "of another issuer"),
+        ({"nonce": "of another"}, "another login"),
+        ({"aud": "elsewhere"}, "audience is another client"),
+        ({"azp": "other"}, "issued to another client"),
+        ({"iss": "https://else"}, "another issuer"),
         ({"exp": 1}, "expired"),
     ],
 )
@@ -95,14 +95,14 @@ async def test_wrong_tokens_are_refused(
         assert (await client.get("/buckets")).status_code == (303 if why else 200)
 
 
-async def test_wrong_answers_are_refused(console: Console) -> None:
+async def test_invalid_callback_is_rejected(console: Console) -> None:
     async with console.client() as client:
         state = (await begin(client))["state"]
         wrong = await client.get(f"{START}/back", params={"state": state, "code": "c", "iss": "x"})
-        assert "another issuer answered" in wrong.text
-        said = {"state": state, "error": "access_denied", "error_description": "<b>No</b>"}
-        told = await client.get(f"{START}/back", params=said)
-        assert "work says: &lt;b&gt;No&lt;/b&gt;" in told.text
+        assert "another issuer" in wrong.text
+        denial = {"state": state, "error": "access_denied", "error_description": "<b>No</b>"}
+        denied = await client.get(f"{START}/back", params=denial)
+        assert "work" in denied.text and ": &lt;b&gt;No&lt;/b&gt;" in denied.text
         assert (await client.get("/login/openid/else")).status_code == 404
 
 
@@ -111,18 +111,18 @@ async def test_groups_are_not_requested_where_they_are_not_offered(console: Cons
         assert (await begin(client))["scope"] == "openid profile email"
 
 
-async def test_the_ticket_fits_a_cookie_whatever_page_was_wanted(console: Console) -> None:
+async def test_login_cookie_fits_with_a_long_return_url(console: Console) -> None:
     async with console.client() as client:
         for length in (2500, 9000):
             began = await client.get(START, params={"next": "/" + "a" * length})
             assert len(began.headers["set-cookie"]) < 4096
 
 
-async def test_an_issuer_may_be_away(console: Console, issuer: Issuer) -> None:
+async def test_unavailable_issuer_is_503(console: Console, issuer: Issuer) -> None:
     async with console.client() as client:
         issuer.broken = True
-        away = await client.get(START)
-        assert away.status_code == 503 and "identity provider" in away.text
+        response = await client.get(START)
+        assert response.status_code == 503 and "identity provider" in response.text
 
 
 def test_the_setting_names_issuer_client_and_roles() -> None:

@@ -7,18 +7,16 @@ from collections import Counter
 from typing import Any
 
 import pytest
-import yaml
 
 from node.observe.alerts import Alerts, RuleEvaluator, load_rules
 from node.observe.metrics import Metrics
 from node.observe.promql import Query
 from node.observe.samples import Window, quantile
 from tests.fakes.footprint import remembered
-from tests.unit.rules import ROOT, metric_names, read_rules
+from tests.unit.rules import metric_names, read_cases, read_rules
 
-CASES: list[dict[str, Any]] = yaml.safe_load((ROOT / "monitoring/alerts_test.yml").read_text())["tests"]  # fmt: skip
 ONLY_PROMETHEUS = "AllNodesDown"
-CASES = [case for case in CASES if not case["name"].startswith(ONLY_PROMETHEUS)]
+CASES = [case for case in read_cases() if not case["name"].startswith(ONLY_PROMETHEUS)]
 SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 
 
@@ -63,7 +61,7 @@ def test_operators(text: str, expected: float | None) -> None:
 
 
 def expanded(notation: str) -> list[float | None]:
-    """Prometheus' notation of series: `1x3` is four times 1, `0+2x3` is 0 2 4 6, `_` is nothing."""
+    """Expands Prometheus' series notation: `1x3` is 1 1 1 1, `0+2x3` is 0 2 4 6, and `_` is a missing sample."""
     values: list[float | None] = []
     for part in notation.split():
         found = re.fullmatch(r"(_|-?[\d.]+)(?:([+-][\d.]+))?(?:x(\d+))?", part)
@@ -77,7 +75,7 @@ def expanded(notation: str) -> list[float | None]:
 
 
 def firing(case: dict[str, Any], name: str, severity: str | None, at_s: float) -> int:
-    """How many alerts of this name are active, as each instance would say, or the cluster where a rule adds up."""
+    """Counts the firing alerts of this name, evaluated per instance unless the rule aggregates over the cluster."""
     rules = {rule.name: rule for rule in read_rules()}
     together = "by (job" in rules[name].expr
     step_s = seconds(case["interval"])
@@ -108,7 +106,7 @@ def firing(case: dict[str, Any], name: str, severity: str | None, at_s: float) -
 
 
 @pytest.mark.parametrize("case", CASES, ids=[case["name"].split(":")[0] for case in CASES])
-def test_what_fires_there_fires_here(case: dict[str, Any]) -> None:
+def test_evaluator_agrees_with_the_promtool_cases(case: dict[str, Any]) -> None:
     for asked in case["promql_expr_test"]:
         name = re.search(r'alertname="(\w+)"', asked["expr"])[1]  # type: ignore[index]
         severity = re.search(r'severity="(\w+)"', asked["expr"])
@@ -132,7 +130,7 @@ class Clock:
         return self.now_s
 
 
-def test_a_node_reads_its_own_metrics() -> None:
+def test_alert_fires_and_resolves_from_local_metrics() -> None:
     clock = Clock()
     metrics = Metrics(clock=clock)  # type: ignore[arg-type]
     alerts = Alerts("node1:9002", metrics, clock)  # type: ignore[arg-type]
@@ -155,7 +153,7 @@ def test_a_node_reads_its_own_metrics() -> None:
     assert alerts.active == ()
 
 
-def test_a_wrong_clock_is_seen_by_those_of_the_others() -> None:
+def test_clock_skew_is_detected_from_peer_time() -> None:
     clock = Clock()
     alerts = Alerts("node1:9002", Metrics(clock=clock), clock)  # type: ignore[arg-type]
     for _ in range(22):
@@ -164,17 +162,17 @@ def test_a_wrong_clock_is_seen_by_those_of_the_others() -> None:
     assert [alert.name for alert in alerts.active] == ["ClockSkew"]
 
 
-def test_quantiles_lie_within_their_bucket() -> None:
+def test_quantile_interpolates_within_its_bucket() -> None:
     rows = [(1.0, 0.0), (2.0, 10.0), (float("inf"), 10.0)]
     assert quantile(rows, 0.5) == 1.5
     assert quantile([(1.0, 0.0), (float("inf"), 3.0)], 0.9) == 1.0
     assert quantile([], 0.5) == quantile([(1.0, 0.0)], 0.5) == 0.0
 
 
-def test_old_samples_go() -> None:
+def test_old_samples_are_dropped() -> None:
     window = Window(["a", "b", "c"])
     for second in range(0, 20_000, 15):
         window.add(second, second, {"a": {(): second}})
     assert Query("increase(a[15m])").evaluate(window) == {(): pytest.approx(900, abs=300)}
-    recent, older = 3, 5  # items that a sample of either kind takes here
+    recent, older = 3, 5  # items per sample
     assert remembered(window) <= 21 * recent + 13 * older

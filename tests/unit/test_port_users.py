@@ -1,18 +1,17 @@
-"""Who may touch the ports behind which bytes leave the node: so that every path goes through a guard.
+"""Tests that only the listed modules use the I/O ports, so that all I/O goes through a guard.
 
-import-linter knows modules, and the ports share one; this looks at the names.
+import-linter cannot check this, because all ports are in one module.
 """
 
 from __future__ import annotations
 
 import ast
+import re
 from pathlib import Path
-
-import pytest
 
 NODE = Path(__file__).resolve().parents[2] / "node"
 PORTS = {"node.runtime.ports", "node.drives.gate", "node.runtime"}
-# The port, and the modules that use it. node.app.machine, compose and process only hand the real ones in.
+# The users of each port. node.app.machine, compose and process only inject the implementations.
 USERS = {
     "Wire": {"node.rpc.client", "node.rpc.link", "node.app.machine"},
     "WireConnection": {"node.rpc.link"},
@@ -31,17 +30,16 @@ def module_of(path: Path) -> str:
     return ".".join(path.relative_to(NODE.parent).with_suffix("").parts)
 
 
-@pytest.mark.parametrize("port", USERS)
-def test_a_port_has_the_users_that_are_listed(port: str) -> None:
-    users = set()
+def test_only_listed_modules_use_the_io_ports() -> None:
     for path in NODE.rglob("*.py"):
-        module = module_of(path)
+        module, source = module_of(path), path.read_text()
         if module.startswith("node.runtime."):
-            continue  # what implements them
-        for statement in ast.walk(ast.parse(path.read_text())):
-            if isinstance(statement, ast.ImportFrom) and statement.module in PORTS:
-                users |= {module for alias in statement.names if alias.name == port}
-            if isinstance(statement, ast.Attribute) and statement.attr == port:
-                of = statement.value
-                users |= {module} if isinstance(of, ast.Name) and of.id == "ports" else set()
-    assert users <= USERS[port], f"{port} is for {sorted(USERS[port])}: {sorted(users)}"
+            continue  # the implementations
+        forbidden = {port for port, users in USERS.items() if module not in users}
+        if forbidden.isdisjoint(re.findall(r"\w+", source)):
+            continue  # much faster than parsing
+        for node in ast.walk(ast.parse(source)):
+            if isinstance(node, ast.ImportFrom) and node.module in PORTS:
+                assert not forbidden & {alias.name for alias in node.names}, module
+            if isinstance(node, ast.Attribute) and node.attr in forbidden:
+                assert ast.unparse(node.value) != "ports", (module, node.attr)

@@ -1,4 +1,4 @@
-"""What proxies say of a client, and who is believed."""
+"""Tests that only trusted proxies can set the client's address and scheme."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ TRUSTED = ("10.0.0.0/8", "fd00::/8")
         ("10.0.0.1", "", "10.0.0.1"),
     ],
 )
-def test_only_a_trusted_proxy_names_the_client(client: str, forwarded: str, address: str) -> None:
+def test_only_a_trusted_proxy_sets_the_client_address(
+    client: str, forwarded: str, address: str
+) -> None:
     headers = [(b"x-forwarded-for", forwarded.encode())] if forwarded else []
     scope = {"client": (client, 1), "headers": headers, "scheme": "http"}
     assert sender(scope, TRUSTED) == (address, "http")
@@ -28,7 +30,7 @@ def test_only_a_trusted_proxy_names_the_client(client: str, forwarded: str, addr
 
 
 @pytest.mark.parametrize(
-    ("client", "arrived", "forwarded", "told", "scheme"),
+    ("client", "arrived", "forwarded", "proto", "scheme"),
     [
         ("10.0.0.1", "http", "1.2.3.4", "https", "https"),
         ("10.0.0.1", "http", "1.2.3.4", "HTTPS", "https"),
@@ -39,23 +41,23 @@ def test_only_a_trusted_proxy_names_the_client(client: str, forwarded: str, addr
             "1.2.3.4",
             "http",
             "http",
-        ),  # the proxy speaks TLS, its client did not
+        ),  # the proxy uses TLS, but its client did not
         ("10.0.0.1", "https", "1.2.3.4", "", "https"),
         ("10.0.0.1", "http", "1.2.3.4", "", "http"),
-        ("203.0.113.9", "http", "1.2.3.4", "https", "http"),  # a stranger's claim
+        ("203.0.113.9", "http", "1.2.3.4", "https", "http"),  # an untrusted sender
         ("203.0.113.9", "https", "1.2.3.4", "http", "https"),
-        # A proxy that appends vouches for its own connection alone: what stands before is the client's claim.
+        # Only the value that the proxy appended is trusted; earlier values come from the client.
         ("10.0.0.1", "http", "1.2.3.4", "https, http", "http"),
-        # Two that are trusted: the outer one saw the client.
+        # With two trusted proxies, the outer one saw the client.
         ("10.0.0.1", "http", "1.2.3.4, 10.0.0.2", "https, http", "https"),
         ("10.0.0.1", "http", "1.2.3.4, 10.0.0.2", "https", "https"),
         ("10.0.0.1", "http", "1.2.3.4", "gopher", "http"),
     ],
 )
-def test_only_a_trusted_proxy_says_how_the_client_came(
-    client: str, arrived: str, forwarded: str, told: str, scheme: str
+def test_only_a_trusted_proxy_sets_the_scheme(
+    client: str, arrived: str, forwarded: str, proto: str, scheme: str
 ) -> None:
-    given = ((b"x-forwarded-for", forwarded), (b"x-forwarded-proto", told))
+    given = ((b"x-forwarded-for", forwarded), (b"x-forwarded-proto", proto))
     headers = [(name, value.encode()) for name, value in given if value]
     scope = {"client": (client, 1), "headers": headers, "scheme": arrived}
     assert sender(scope, TRUSTED).scheme == scheme

@@ -1,4 +1,4 @@
-"""What a node remembers of its log and its requests: bounded, and read on from where somebody stopped."""
+"""Tests the bounded buffers of recent log lines and requests, and paging through them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def everything(_: object) -> bool:
     return True
 
 
-def test_the_newest_first_and_then_what_came_since() -> None:
+def test_first_page_is_the_newest_and_the_cursor_resumes() -> None:
     ring: RingBuffer[int] = RingBuffer(5)
     for number in range(1, 8):
         ring.add(number)
@@ -29,7 +29,7 @@ def test_the_newest_first_and_then_what_came_since() -> None:
     assert ring.page(7, everything, 2) == ((8,), 8)
 
 
-def test_pages_lose_nothing_that_is_still_there() -> None:
+def test_paging_skips_no_retained_item() -> None:
     ring: RingBuffer[int] = RingBuffer(5)
     for number in range(1, 8):
         ring.add(number)
@@ -54,7 +54,7 @@ def test_lines_are_bounded_by_count_and_by_bytes() -> None:
     assert lines.page(None, everything, 9) == ((b"y",), 7)
 
 
-def test_what_is_logged_is_remembered_though_the_stream_fails() -> None:
+def test_log_line_is_buffered_even_if_the_stream_fails() -> None:
     root = logging.getLogger()
     handlers, level = list(root.handlers), root.level
     out = io.StringIO()
@@ -68,11 +68,11 @@ def test_what_is_logged_is_remembered_though_the_stream_fails() -> None:
         root.handlers[:] = handlers
         root.setLevel(level)
     (line,), _ = log.recent.page(before, everything, 10)
-    said = json.loads(line)
-    assert (said["event"], said["disk"], said["token"]) == ("slow", 1, log.HIDDEN)
+    entry = json.loads(line)
+    assert (entry["event"], entry["disk"], entry["token"]) == ("slow", 1, log.HIDDEN)
 
 
-def test_failed_are_refusals_and_answers_that_broke_off() -> None:
+def test_errors_and_aborted_responses_count_as_failed() -> None:
     def request(status: int, code: str) -> TracedRequest:
         return TracedRequest(1.0, "ID", "GetObject", "b", status, code, 0.1, "::1", False)
 
@@ -81,7 +81,7 @@ def test_failed_are_refusals_and_answers_that_broke_off() -> None:
     assert not request(200, "").failed and not request(304, "NotModified").failed
 
 
-async def test_each_request_is_remembered_with_what_became_of_it() -> None:
+async def test_each_request_is_traced_with_its_outcome() -> None:
     world = S3TestServer()
     transport = httpx.ASGITransport(world.app, client=("192.0.2.7", 4711))
     async with httpx.AsyncClient(transport=transport, base_url="http://node1:9000") as client:

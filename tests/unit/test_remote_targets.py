@@ -1,4 +1,4 @@
-"""Remote targets: their syntax, renewed credentials, and what responses mean."""
+"""Tests remote target syntax, credential renewal and error responses."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_only_a_valid_file_with_the_same_address_renews_credentials(tmp_path, mo
         def warning(self, event, **fields):
             warnings.append(fields["reason"])
 
-    async def story():
+    async def scenario():
         file, remote = TargetFile(str(path), SystemClock(), Log()), parse("a=http://old:s@h")["a"]
         for text, expected in (
             ("a=http://new:s@h", "new"),
@@ -65,7 +65,7 @@ def test_only_a_valid_file_with_the_same_address_renews_credentials(tmp_path, mo
             remote = await file.renewed("a", remote)
             assert remote.access_key == expected, text
 
-    asyncio.run(story())
+    asyncio.run(scenario())
     assert len(warnings) == 1 and "written-secret" not in warnings[0]
 
 

@@ -1,4 +1,4 @@
-"""Places by class of work, in virtual time: who is refused is told at once, and no class takes another's places."""
+"""Tests admission control in virtual time: immediate rejection and isolation between traffic classes."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from collections import Counter
 from typing import Any
 
 import pytest
-from node.observe.metrics.requests import S3_CLASSES
 
 from node import limits
 from node.errors import Shed
 from node.guard.bulkhead import Bulkhead
 from node.guard.memory import divide
 from node.guard.policy import S3_LANES
+from node.observe.metrics.requests import S3_CLASSES
 from node.s3.admission import Admission, Permit, Traffic, classify
 from node.s3.operations.table import OPERATIONS
 from tests.fakes.virtual_time import LoopClock, run_virtual
@@ -23,7 +23,7 @@ REQUEST_BYTES = divide(limits.GIB).request_bytes
 ROW_BYTES = 12 * MIB  # of a download
 
 
-class Seen:
+class AdmissionRecorder:
     def __init__(self) -> None:
         self.now: Counter[tuple[str, str]] = Counter()
         self.refusals: Counter[str] = Counter()
@@ -36,10 +36,10 @@ class Seen:
 
 
 class Port:
-    """An S3 port's admission, and requests that hold their places for a while."""
+    """An `Admission` with simulated requests that hold their permits for a while."""
 
     def __init__(self, memory_bytes: int = REQUEST_BYTES) -> None:
-        self.seen = Seen()
+        self.seen = AdmissionRecorder()
         self.admission = Admission(LoopClock(), self.seen, memory_bytes)
         self.tasks: list[asyncio.Task[float]] = []
 
@@ -52,7 +52,7 @@ class Port:
         bytes_per_s: float = 0.0,
         holds_s: float = 0.0,
     ) -> float:
-        """One request from its header to its end; -> how long it waited. Shed when it was refused."""
+        """Runs one request and returns how long it was queued. Raises Shed if it is rejected."""
         time = asyncio.get_running_loop().time
         asked = time()
         client = await self.admission.enter(traffic, cost, size)
@@ -80,17 +80,17 @@ class Port:
         for task in self.tasks:
             task.cancel()
         await asyncio.gather(*self.tasks, return_exceptions=True)
-        assert not +self.seen.now, "a place was not given back"
+        assert not +self.seen.now, "a permit leaked"
 
 
 def upload(size: int, bytes_per_s: float) -> dict[str, Any]:
     return {"cost": limits.UPLOAD_BYTES, "size": size, "bytes_per_s": bytes_per_s}
 
 
-def test_256_long_uploads_at_once_are_taken_or_refused_at_once() -> None:
-    """None has moved a byte yet, but so many GiB take longer than anybody would wait."""
+def test_burst_of_large_uploads_is_admitted_or_rejected_immediately() -> None:
+    """No upload has sent data yet, but the declared sizes imply a wait beyond the limit."""
 
-    async def tell() -> None:
+    async def scenario() -> None:
         port = Port()
         tasks = port.begin(256, Traffic.UPLOAD, **upload(1 << 30, 4 * MIB))
         await asyncio.sleep(0.001)
@@ -100,11 +100,11 @@ def test_256_long_uploads_at_once_are_taken_or_refused_at_once() -> None:
         assert port.seen.now["upload", "running"] == limits.UPLOAD_CONCURRENCY
         await port.end()
 
-    run_virtual(tell())
+    run_virtual(scenario())
 
 
-def test_one_place_that_comes_free_soon_is_one_prospect() -> None:
-    async def tell() -> None:
+def test_one_upload_near_completion_lets_one_more_queue() -> None:
+    async def scenario() -> None:
         port = Port()
         port.begin(1, Traffic.UPLOAD, **upload(8 * MIB, 2 * MIB))
         tasks = port.begin(255, Traffic.UPLOAD, **upload(1 << 30, 4 * MIB))
@@ -115,13 +115,13 @@ def test_one_place_that_comes_free_soon_is_one_prospect() -> None:
         assert port.seen.now["upload", "running"] == limits.UPLOAD_CONCURRENCY
         await port.end()
 
-    run_virtual(tell())
+    run_virtual(scenario())
 
 
 def test_uploads_that_end_soon_are_waited_for() -> None:
-    """Parts of a multipart upload: more of them than places, and none is refused."""
+    """Twice as many multipart upload parts as permits are all admitted."""
 
-    async def tell() -> None:
+    async def scenario() -> None:
         port = Port()
         tasks = port.begin(
             2 * limits.UPLOAD_CONCURRENCY, Traffic.UPLOAD, **upload(8 * MIB, 2 * MIB)
@@ -130,12 +130,12 @@ def test_uploads_that_end_soon_are_waited_for() -> None:
         assert max(waited) == pytest.approx(4.0, abs=0.1) and not port.seen.refusals
         await port.end()
 
-    run_virtual(tell())
+    run_virtual(scenario())
 
 
 @pytest.mark.parametrize("flood", list(Traffic))
-def test_a_flood_of_one_class_takes_nothing_from_the_others(flood: Traffic) -> None:
-    async def tell() -> None:
+def test_flood_of_one_class_does_not_delay_the_others(flood: Traffic) -> None:
+    async def scenario() -> None:
         port = Port()
         port.begin(2000, flood, holds_s=3600.0)
         await asyncio.sleep(1.0)
@@ -145,11 +145,11 @@ def test_a_flood_of_one_class_takes_nothing_from_the_others(flood: Traffic) -> N
                 assert await port.request(traffic) == 0.0
         await port.end()
 
-    run_virtual(tell())
+    run_virtual(scenario())
 
 
-def test_memory_decides_how_many_run() -> None:
-    """Five times as much memory, and five times as many long downloads."""
+def test_memory_limits_concurrency() -> None:
+    """Five times the memory admits five times as many large downloads."""
 
     async def running(memory_bytes: int) -> int:
         port = Port(memory_bytes)
@@ -160,25 +160,25 @@ def test_memory_decides_how_many_run() -> None:
         await port.end()
         return count
 
-    async def tell() -> None:
+    async def scenario() -> None:
         few, many = await running(REQUEST_BYTES), await running(5 * REQUEST_BYTES)
         assert few >= 4 and many >= 5 * few
 
-    run_virtual(tell())
+    run_virtual(scenario())
 
 
 def test_one_request_always_fits() -> None:
-    async def tell() -> None:
+    async def scenario() -> None:
         port = Port(divide(limits.MIN_MEMORY_BYTES).request_bytes)
         for traffic in Traffic:
             assert await port.request(traffic, cost=1 << 30) == 0.0
         await port.end()
 
-    run_virtual(tell())
+    run_virtual(scenario())
 
 
-def test_a_request_that_turns_out_to_be_long_changes_its_class() -> None:
-    async def tell() -> None:
+def test_read_can_move_to_the_download_class() -> None:
+    async def scenario() -> None:
         port = Port()
         client = await port.admission.enter(Traffic.READ, limits.REQUEST_BYTES, 0)
         await port.admission.move(client, Traffic.DOWNLOAD, MIB, MIB)
@@ -188,16 +188,16 @@ def test_a_request_that_turns_out_to_be_long_changes_its_class() -> None:
         other = await port.admission.enter(Traffic.READ, limits.REQUEST_BYTES, 0)
         with pytest.raises(Shed):
             await port.admission.move(other, Traffic.DOWNLOAD, MIB, MIB)
-        assert port.seen.now["read", "running"] == 1, "who was refused still has its first place"
+        assert port.seen.now["read", "running"] == 1, "a rejected move keeps its permit"
         port.admission.leave(other)
         port.admission.leave(client)
         await port.end()
 
-    run_virtual(tell())
+    run_virtual(scenario())
 
 
-def test_clients_that_are_slow_are_evicted_also_for_those_who_wait_already() -> None:
-    async def tell() -> None:
+def test_slow_client_is_evicted_for_a_queued_request() -> None:
+    async def scenario() -> None:
         port = Port()
         slow = port.begin(limits.UPLOAD_CONCURRENCY, Traffic.UPLOAD, **upload(MIB, 1.0))
         await asyncio.sleep(limits.SLOW_CLIENT_S + 1)
@@ -205,7 +205,7 @@ def test_clients_that_are_slow_are_evicted_also_for_those_who_wait_already() -> 
         assert sum(task.cancelled() for task in slow) == 1
         await port.end()
 
-    run_virtual(tell())
+    run_virtual(scenario())
 
 
 @pytest.mark.parametrize(
@@ -231,27 +231,27 @@ def test_every_class_has_its_lane_and_its_metrics() -> None:
     assert set(Traffic) == S3_LANES.keys() == set(S3_CLASSES)
 
 
-def test_a_place_that_comes_free_as_the_wait_ends_is_no_error() -> None:
-    """On a busy machine a timer and a place that comes free are dealt with in one turn of the loop."""
+def test_permit_released_during_cancellation_is_not_lost() -> None:
+    """On a busy machine, the timeout and the release can occur in the same event loop iteration."""
 
-    async def tell() -> None:
-        places = Bulkhead("places", 1, 4)
-        assert places.try_enter()
-        late = asyncio.ensure_future(places.enter())
+    async def scenario() -> None:
+        bulkhead = Bulkhead("bulkhead", 1, 4)
+        assert bulkhead.try_enter()
+        late = asyncio.ensure_future(bulkhead.enter())
         await asyncio.sleep(0)
         late.cancel()
-        places.leave()
+        bulkhead.leave()
         with pytest.raises(asyncio.CancelledError):
             await late
-        assert places.try_enter() and places.waiting == 0
+        assert bulkhead.try_enter() and bulkhead.waiting == 0
 
-    run_virtual(tell())
+    run_virtual(scenario())
 
 
-def test_who_waits_for_lent_memory_is_not_refused() -> None:
-    """It comes back when its borrower has the row that it is reading: on a busy machine that takes a while."""
+def test_request_waiting_for_lent_memory_is_not_rejected() -> None:
+    """The borrower returns the memory after reading its current stripe, which can be slow on a busy machine."""
 
-    async def tell() -> None:
+    async def scenario() -> None:
         port = Port()
         room = int(REQUEST_BYTES * S3_LANES["download"].share)
         client = await port.admission.enter(Traffic.DOWNLOAD, MIB, 1 << 30)
@@ -263,4 +263,4 @@ def test_who_waits_for_lent_memory_is_not_refused() -> None:
         port.admission.leave(client)
         await port.end()
 
-    run_virtual(tell())
+    run_virtual(scenario())

@@ -1,4 +1,4 @@
-"""Documents of clients: however editors and libraries write them, and whatever newer clients put in."""
+"""Tests the parsing of XML request bodies: encodings, namespaces and unknown elements."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def keys(data: bytes) -> list[str]:
             "UTF-8",
             "utf-16-le",
             codecs.BOM_UTF16_LE,
-        ),  # as PowerShell and editors save what was UTF-8
+        ),  # a UTF-8 document that PowerShell or an editor saved as UTF-16
         ("windows-1252", "utf-8", codecs.BOM_UTF8),
         ("windows-1252", "cp1252", b""),
         ("ISO-8859-1", "latin-1", b""),
@@ -40,13 +40,15 @@ def keys(data: bytes) -> list[str]:
         ("", "utf-16-le", codecs.BOM_UTF16_LE),
     ],
 )
-def test_documents_are_read_as_they_were_saved(declared: str, encoding: str, mark: bytes) -> None:
+def test_byte_order_mark_and_declared_encoding_are_honoured(
+    declared: str, encoding: str, mark: bytes
+) -> None:
     head = DECLARED.format(declared) if declared else ""
     assert keys(mark + (head + DELETE).encode(encoding)) == [KEY]
 
 
 @pytest.mark.parametrize("lead", ["\n", "\r\n  ", "\ufeff\n"])
-def test_lines_in_front_of_the_declaration_are_passed_over(lead: str) -> None:
+def test_whitespace_before_the_declaration_is_ignored(lead: str) -> None:
     assert keys((lead + DECLARED.format("UTF-8") + DELETE).encode()) == [KEY]
 
 
@@ -66,7 +68,7 @@ def test_namespaces_may_be_spelled_in_any_way(text: str) -> None:
 @pytest.mark.parametrize(
     "data",
     [
-        DELETE.encode("cp1252"),  # says nothing, and is not UTF-8
+        DELETE.encode("cp1252"),  # no declaration, and not UTF-8
         codecs.BOM_UTF16_LE + DELETE.encode(),
         codecs.BOM_UTF8 + DELETE.encode("cp1252"),
         codecs.BOM_UTF16_LE
@@ -75,21 +77,21 @@ def test_namespaces_may_be_spelled_in_any_way(text: str) -> None:
         codecs.BOM_UTF8,
     ],
 )
-def test_what_is_none_of_these_is_malformed(data: bytes) -> None:
+def test_undecodable_document_is_malformed(data: bytes) -> None:
     with pytest.raises(CodedError) as caught:
         documents.delete_entries(data)
     assert caught.value.code == "MalformedXML"
 
 
 @pytest.mark.parametrize("condition", ["Size", "LastModifiedTime", "OfTomorrow"])
-def test_a_condition_that_nobody_checks_deletes_nothing(condition: str) -> None:
+def test_unsupported_delete_condition_is_rejected(condition: str) -> None:
     text = f"<Delete><Object><Key>k</Key><{condition}>5</{condition}></Object></Delete>"
     with pytest.raises(CodedError, match=condition) as caught:
         documents.delete_entries(text.encode())
     assert caught.value.code == "NotImplemented"
 
 
-def test_other_documents_refuse_by_name_as_well() -> None:
+def test_unknown_element_is_rejected_by_name() -> None:
     part = "<Part><PartNumber>1</PartNumber><ETag>e</ETag><ChecksumSHA3>x</ChecksumSHA3></Part>"
     with pytest.raises(CodedError, match="ChecksumSHA3 is not implemented"):
         documents.completed_parts(

@@ -1,4 +1,4 @@
-"""Uploads that are read straight into the store's buffer: every byte, no more, and the connection goes on."""
+"""Tests uploads that are read from the socket directly into the store's buffer, and connection reuse after them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.fakes.local_store import LocalStore
 from tests.fakes.s3_server import S3TestServer, listening
 from tests.unit.test_s3_wire import Answer, Wire, read_answer
 
-ROW = 100_003  # rows of an odd length: a chunk from before fits none
+ROW = 100_003  # an odd length, so that buffered chunks never align with a row
 
 
 class RowStore(LocalStore):
@@ -40,7 +40,7 @@ class RowStore(LocalStore):
 
 @pytest.fixture
 def opened(monkeypatch: pytest.MonkeyPatch) -> list[DirectBodyReader]:
-    """The inlets that were used."""
+    """Records the direct body readers that were used."""
     found: list[DirectBodyReader] = []
     begin = DirectBodyReader.offer
 
@@ -79,7 +79,7 @@ def data_of(size: int) -> bytes:
 
 
 @pytest.mark.parametrize("size", [limits.SMALL_BODY_BYTES + 1, ROW, 2 * ROW, 3_000_000])
-def test_every_byte_arrives_and_the_next_request_too(
+def test_consecutive_uploads_on_one_connection_are_intact(
     wire: Wire, opened: list[DirectBodyReader], size: int
 ) -> None:
     body = data_of(size)
@@ -94,14 +94,14 @@ def test_every_byte_arrives_and_the_next_request_too(
     assert opened, "the socket was never read into the buffer"
 
 
-def test_what_follows_the_body_is_the_next_request(
+def test_requests_pipelined_after_the_body_are_served(
     wire: Wire, opened: list[DirectBodyReader]
 ) -> None:
     body = data_of(1_000_000)
     with wire.connect() as connection:
         connection.settimeout(10)
         connection.sendall(head(wire, "PUT", "/bucket/first", len(body)))
-        # The end of the body, a whole upload and the head of a third request in one go.
+        # One write has the body, a second upload and the header of a third request.
         connection.sendall(
             body
             + head(wire, "PUT", "/bucket/second", 3)
@@ -117,9 +117,7 @@ def test_what_follows_the_body_is_the_next_request(
     assert (stored(wire, "first"), stored(wire, "second")) == (body, b"two")
 
 
-def test_an_upload_that_breaks_off_is_not_stored(
-    wire: Wire, opened: list[DirectBodyReader]
-) -> None:
+def test_truncated_upload_is_not_stored(wire: Wire, opened: list[DirectBodyReader]) -> None:
     body = data_of(1_000_000)
     for missing in (1, 400_000, len(body)):
         with wire.connect() as connection:
@@ -128,13 +126,13 @@ def test_an_upload_that_breaks_off_is_not_stored(
             connection.shutdown(socket.SHUT_WR)
             answer = read_answer(connection)
         assert (answer.status, answer.code) == (400, "IncompleteBody")
-    with wire.connect() as connection:  # and one whose client is gone altogether
+    with wire.connect() as connection:  # this client disconnects completely
         connection.sendall(head(wire, "PUT", "/bucket/short", len(body)) + body[:500_000])
     assert wire.ask("HEAD", "/bucket/short").status == 404
     assert opened
 
 
-def test_an_upload_that_stalls_in_the_middle_is_given_up(
+def test_stalled_upload_times_out(
     wire: Wire, opened: list[DirectBodyReader], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "BODY_PROGRESS_TIMEOUT_S", 0.3)
@@ -148,10 +146,10 @@ def test_an_upload_that_stalls_in_the_middle_is_given_up(
 
 
 @pytest.mark.parametrize("left", [ROW, limits.DISCARDED_BODY_BYTES // 2])
-def test_a_request_that_gives_up_ends_its_connection(
+def test_failed_upload_closes_its_connection(
     wire: Wire, opened: list[DirectBodyReader], left: int
 ) -> None:
-    """Even with little to come: the parser would take the rest of the body for more than it is."""
+    """This applies even if little remains, because the parser has not counted the bytes that were read directly."""
     size = 3 * ROW + left
     store = wire.world.store
     assert isinstance(store, RowStore)
@@ -166,7 +164,7 @@ def test_a_request_that_gives_up_ends_its_connection(
     assert opened
 
 
-def test_continue_is_said_when_the_body_is_asked_for(
+def test_100_continue_is_sent_when_the_body_is_read(
     wire: Wire, opened: list[DirectBodyReader]
 ) -> None:
     body = data_of(500_000)

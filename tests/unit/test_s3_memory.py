@@ -1,4 +1,4 @@
-"""What a request used is freed with its answer, as in test_objects_memory."""
+"""Tests that an S3 request creates no reference cycles. test_objects_memory.py does this for the object layer."""
 
 from __future__ import annotations
 

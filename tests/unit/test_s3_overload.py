@@ -1,4 +1,4 @@
-"""The S3 face under more than it can take, and at its end: refused quickly, never hung, nothing kept."""
+"""Tests the S3 server under overload and at shutdown: fast rejection, no hangs and no leaked permits."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.fakes.s3_server import S3TestServer, listening
 from tests.unit.test_s3_wire import Wire, read_answer
 
 
-def narrow(
+def limit_class(
     monkeypatch: pytest.MonkeyPatch,
     traffic: str,
     *,
@@ -34,13 +34,13 @@ def narrow(
     wait_s: float,
     waiting: int = 256,
 ) -> None:
-    """So many places for a class of requests, of servers made from now on."""
+    """Limits a traffic class for servers that are created afterwards."""
     lane = replace(S3_LANES[traffic], max_running=max_running, waiting=waiting, wait_s=wait_s)
     monkeypatch.setitem(S3_LANES, traffic, lane)
 
 
 class HeldStore:
-    """Holds every HEAD of an object until it is let go."""
+    """Blocks every HeadObject in the store until it is released."""
 
     def __init__(self, world: S3TestServer) -> None:
         self.waiting = 0
@@ -61,19 +61,19 @@ class HeldStore:
 
         world.store.head = head  # type: ignore[method-assign]
 
-    def let_go(self) -> None:
+    def release(self) -> None:
         assert self.loop is not None and self.event is not None
         self.loop.call_soon_threadsafe(self.event.set)
 
     def until(self, count: int) -> None:
-        wait_for("the server has come so far", lambda: self.waiting >= count, 10, 0.01)
+        wait_for("blocked requests", lambda: self.waiting >= count, 10, 0.01)
 
 
-def test_more_than_may_run_and_wait_is_shed_and_the_rest_is_served(
+def test_requests_beyond_the_queue_limit_are_shed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "STUCK_AFTER_S", 20.0)
-    narrow(monkeypatch, "read", max_running=2, waiting=1, wait_s=20.0)
+    limit_class(monkeypatch, "read", max_running=2, waiting=1, wait_s=20.0)
     with listening(S3TestServer()) as world, ThreadPoolExecutor(8) as pool:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
@@ -82,18 +82,18 @@ def test_more_than_may_run_and_wait_is_shed_and_the_rest_is_served(
         first = [pool.submit(wire.ask, "HEAD", "/bucket/k") for _ in range(2)]
         held.until(2)
         waits = pool.submit(wire.ask, "HEAD", "/bucket/k")
-        wait_for("the server has come so far", lambda: world.app.pipeline.waiting == 1, 10, 0.01)
+        wait_for("a queued request", lambda: world.app.pipeline.waiting == 1, 10, 0.01)
         answer = wire.ask("GET", "/bucket/k")
         assert (answer.status, answer.code) == (503, "SlowDown")
         assert answer.headers["retry-after"] == "1"
-        held.let_go()
+        held.release()
         assert [one.result(20).status for one in [*first, waits]] == [200, 200, 200]
         assert wire.ask("GET", "/bucket/k").status == 200
         assert world.metrics.sheds >= 1
 
 
-def test_a_wait_for_a_place_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    narrow(monkeypatch, "read", max_running=1, wait_s=0.1)
+def test_queue_wait_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    limit_class(monkeypatch, "read", max_running=1, wait_s=0.1)
     with listening(S3TestServer()) as world, ThreadPoolExecutor(2) as pool:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
@@ -103,14 +103,14 @@ def test_a_wait_for_a_place_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
         held.until(1)
         answer = wire.ask("GET", "/bucket/k")
         assert (answer.status, answer.code) == (503, "SlowDown")
-        held.let_go()
+        held.release()
         assert first.result(20).status == 200
 
 
-def test_where_no_place_comes_free_nobody_waits_for_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    narrow(
-        monkeypatch, "read", max_running=1, wait_s=60.0
-    )  # longer than the client of this test waits
+def test_requests_are_rejected_immediately_when_all_permits_are_stuck(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    limit_class(monkeypatch, "read", max_running=1, wait_s=60.0)  # longer than the client's timeout
     with listening(S3TestServer()) as world, ThreadPoolExecutor(2) as pool:
         wire = Wire(world)
         wire.ask("PUT", "/bucket")
@@ -122,13 +122,13 @@ def test_where_no_place_comes_free_nobody_waits_for_one(monkeypatch: pytest.Monk
             answer = wire.ask("GET", "/bucket/k")
             assert (answer.status, answer.code) == (503, "SlowDown")
             assert answer.headers["retry-after"] == "1"
-        held.let_go()
+        held.release()
         assert first.result(20).status == 200
         assert wire.ask("GET", "/bucket/k").status == 200
 
 
-def test_a_client_that_dawdles_gives_way_to_those_in_line(monkeypatch: pytest.MonkeyPatch) -> None:
-    narrow(monkeypatch, "write", max_running=1, wait_s=60.0)
+def test_slow_client_is_evicted_for_queued_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+    limit_class(monkeypatch, "write", max_running=1, wait_s=60.0)
     monkeypatch.setattr(limits, "SLOW_CLIENT_S", 0.05)
     with listening(S3TestServer()) as world:
         wire = Wire(world)
@@ -139,15 +139,13 @@ def test_a_client_that_dawdles_gives_way_to_those_in_line(monkeypatch: pytest.Mo
         )
         with socket.create_connection(("127.0.0.1", world.port), timeout=20) as slow:
             slow.sendall(f"PUT /bucket/slow HTTP/1.1\r\n{lines}\r\nx".encode())
-            wait_for(
-                "the server has come so far", lambda: world.app.pipeline.slow_clients == 1, 10, 0.01
-            )
-            assert wire.ask("PUT", "/bucket/k", b"x").status == 200  # it has the place now
+            wait_for("a slow client", lambda: world.app.pipeline.slow_clients == 1, 10, 0.01)
+            assert wire.ask("PUT", "/bucket/k", b"x").status == 200  # evicts the slow client
             answer = read_answer(slow)
         assert (answer.status, answer.code) == (400, "RequestTimeout")
 
 
-def test_an_open_that_never_answers_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hung_object_open_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "OPEN_TIMEOUT_S", 0.1)
     with listening(S3TestServer()) as world:
         wire = Wire(world)
@@ -163,7 +161,7 @@ def test_an_open_that_never_answers_ends(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_idle_connections_give_way_to_new_ones(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Those idle for longest, and no more than are looked for at once; one with a request under way stays."""
+    """The longest idle connections are closed first, one batch at a time."""
     monkeypatch.setattr(limits, "MAX_CONNECTIONS", 3)
     monkeypatch.setattr(connection, "IDLE_CLOSE_BATCH", 1)
     with listening(S3TestServer()) as world:
@@ -172,7 +170,7 @@ def test_idle_connections_give_way_to_new_ones(monkeypatch: pytest.MonkeyPatch) 
         with contextlib.ExitStack() as stack:
             kept = []
             for _ in range(5):
-                time.sleep(0.01)  # the loop's clock has milliseconds
+                time.sleep(0.01)  # the loop's clock has millisecond resolution
                 kept.append(stack.enter_context(socket.create_connection(address, 10)))
                 kept[-1].sendall(b"GET /health/live HTTP/1.1\r\nHost: h\r\n\r\n")
                 assert read_answer(kept[-1]).status == 200
@@ -186,7 +184,7 @@ def test_idle_connections_give_way_to_new_ones(monkeypatch: pytest.MonkeyPatch) 
             assert read_answer(kept[2]).status == 200
 
 
-def test_connections_beyond_the_maximum_are_told_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_connections_beyond_the_maximum_get_slow_down(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_CONNECTIONS", 3)
     with listening(S3TestServer()) as world, ThreadPoolExecutor(3) as pool:
         held = HeldStore(world)
@@ -203,8 +201,8 @@ def test_connections_beyond_the_maximum_are_told_so(monkeypatch: pytest.MonkeyPa
         assert all(each.result().status == 404 for each in asked)
 
 
-async def _serve_and_stop(grace_s: float, let_go: bool) -> tuple[bytes, float]:
-    """One request under way while the server stops: what its client got, and how long stopping took."""
+async def _serve_and_stop(grace_s: float, release: bool) -> tuple[bytes, float]:
+    """Stops the server during a request. Returns the response and the duration of the shutdown."""
     world = S3TestServer()
     held = HeldStore(world)
     held.arrived = asyncio.Event()
@@ -218,7 +216,7 @@ async def _serve_and_stop(grace_s: float, let_go: bool) -> tuple[bytes, float]:
     await held.arrived.wait()
     loop = asyncio.get_running_loop()
     began = loop.time()
-    if let_go:
+    if release:
         assert held.event is not None
         loop.call_later(0.2, held.event.set)
     await server.stop(grace_s)
@@ -231,7 +229,7 @@ async def _serve_and_stop(grace_s: float, let_go: bool) -> tuple[bytes, float]:
     return got, took
 
 
-def test_stopping_lets_requests_end_and_cuts_off_what_does_not() -> None:
+def test_shutdown_drains_requests_until_the_grace_period_ends() -> None:
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         got, _ = runner.run(_serve_and_stop(20.0, True))
         assert b" 404 " in got and b"Connection: close" in got
@@ -239,10 +237,10 @@ def test_stopping_lets_requests_end_and_cuts_off_what_does_not() -> None:
         assert b" 503 " in got and b"Retry-After" in got and took < 15
 
 
-def test_a_crowd_at_the_door_is_let_in_within_a_few_turns_of_a_busy_loop(
+def test_connection_burst_is_accepted_in_few_loop_iterations(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A turn may take 50 ms then: one connection in each would keep the last of them for seconds."""
+    """A busy iteration can take 50 ms, so accepting one connection per iteration would take seconds."""
     let_in, before = [], HttpConnection.connection_made
 
     def counted(self: HttpConnection, transport: asyncio.Transport) -> None:
@@ -278,10 +276,10 @@ def test_a_port_that_is_taken_is_a_configuration_error() -> None:
     asyncio.run(start())
 
 
-def test_a_long_upload_without_a_prospect_is_refused_before_it_becomes_a_task(
+def test_large_upload_is_shed_before_a_task_is_created(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    narrow(monkeypatch, "upload", max_running=1, wait_s=0.5)
+    limit_class(monkeypatch, "upload", max_running=1, wait_s=0.5)
     begun: list[Any] = []
     run = Exchange.run
 
@@ -296,12 +294,12 @@ def test_a_long_upload_without_a_prospect_is_refused_before_it_becomes_a_task(
         wire.ask("PUT", "/bucket")
         with long_upload(wire, "/bucket/first"):
             wait_for(
-                "the server has come so far",
+                "the upload count",
                 lambda: world.metrics.admitted["upload", "running"] == 1,
                 10,
                 0.01,
             )
-            with long_upload(wire, "/bucket/second") as second:  # it is found out how things stand
+            with long_upload(wire, "/bucket/second") as second:  # detects the overload
                 assert read_answer(second).code == "SlowDown"
             count = len(begun)
             for number in range(3):
@@ -313,7 +311,7 @@ def test_a_long_upload_without_a_prospect_is_refused_before_it_becomes_a_task(
             assert len(begun) == count
             assert world.metrics.refusals["upload"] == 4 == world.metrics.sheds
         wait_for(
-            "the server has come so far",
+            "the upload count",
             lambda: world.metrics.admitted["upload", "running"] == 0,
             10,
             0.01,
@@ -321,7 +319,7 @@ def test_a_long_upload_without_a_prospect_is_refused_before_it_becomes_a_task(
 
 
 def long_upload(wire: Wire, path: str) -> socket.socket:
-    """The head of one, that waits for the word to go on."""
+    """Sends the header of a large upload with `Expect: 100-continue`."""
     headers = [("content-length", str(1 << 30)), ("expect", "100-continue")]
     lines = "".join(f"{k}: {v}\r\n" for k, v in wire.signed("PUT", path, dict(headers)))
     connection = wire.connect()

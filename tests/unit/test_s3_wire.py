@@ -1,4 +1,4 @@
-"""Bad and odd input on the S3 port, byte by byte over real sockets: a clear S3 error, never a hang or a trace."""
+"""Tests that malformed requests on real sockets get an S3 error, and never a hang or a traceback."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class Answer:
 
 
 class Wire:
-    """Signs by hand, so that everything can be wrong."""
+    """An S3 client on raw sockets that can send invalid requests."""
 
     def __init__(self, world: S3TestServer) -> None:
         self.world = world
@@ -187,7 +187,7 @@ def test_wrong_headers_of_a_put(wire: Wire, headers: dict[str, str], code: str) 
     assert wire.ask("GET", "/bucket/never").status == 404
 
 
-def test_wishes_for_encryption_that_cannot_be_met_are_refused(wire: Wire) -> None:
+def test_invalid_encryption_headers_are_rejected(wire: Wire) -> None:
     sse, key = "x-amz-server-side-encryption", "x-amz-server-side-encryption-customer-"
     for headers in (
         {sse: "rot13"},
@@ -282,7 +282,7 @@ def test_signed_chunks_are_verified_against_the_request(wire: Wire, tampered: bo
         assert (answer.status, got.body) == (200, b"".join(chunks))
 
 
-def test_continue_is_answered_only_when_the_upload_is_wanted(wire: Wire) -> None:
+def test_100_continue_is_sent_only_for_authorized_uploads(wire: Wire) -> None:
     def expecting(lines: list[tuple[str, str]]) -> bytes:
         text = "".join(f"{name}: {value}\r\n" for name, value in lines)
         return f"PUT /bucket/e HTTP/1.1\r\n{text}expect: 100-continue\r\ncontent-length: 5\r\n\r\n".encode()
@@ -302,7 +302,7 @@ def test_continue_is_answered_only_when_the_upload_is_wanted(wire: Wire) -> None
             answer = read_answer(connection)
             assert (answer.status, answer.code) == (403, code)
             assert answer.headers["connection"] == "close"
-            assert connection.recv(10) == b""  # nothing waits for a body that will not come
+            assert connection.recv(10) == b""  # the server does not wait for the body
     assert wire.world.store.calls["put"] == before
 
 
@@ -391,7 +391,7 @@ def test_a_delete_with_a_misplaced_subresource_deletes_nothing(wire: Wire) -> No
     assert wire.ask("GET", "/bucket/kept?frobnicate=1&x-id=GetObject").body == b"x"
 
 
-def test_methods_that_nothing_has(wire: Wire) -> None:
+def test_unsupported_methods_are_405(wire: Wire) -> None:
     for method, target in (("PATCH", "/bucket/k"), ("POST", "/bucket/k"), ("DELETE", "/")):
         answer = wire.ask(method, target)
         assert (answer.status, answer.code) == (405, "MethodNotAllowed")
@@ -419,7 +419,7 @@ def test_methods_that_nothing_has(wire: Wire) -> None:
     ],
     ids=range(13),
 )
-def test_requests_that_smuggle_or_are_none(wire: Wire, head: bytes) -> None:
+def test_smuggled_and_malformed_requests_are_rejected(wire: Wire, head: bytes) -> None:
     answer = wire.raw(head)
     assert (answer.status, answer.code) == (400, "InvalidRequest")
     assert answer.headers["connection"] == "close"
@@ -432,13 +432,13 @@ def test_requests_that_smuggle_or_are_none(wire: Wire, head: bytes) -> None:
         (b"%x\n", False),
         (b"0x%x\r\n", False),
         (b"-%x\r\n", False),
-        (b"1000000000000000000%x\r\n", False),  # beyond what any counter holds
+        (b"1000000000000000000%x\r\n", False),  # overflows any integer type
     ],
 )
-def test_chunk_headers_that_are_none(wire: Wire, first: bytes, fine: bool) -> None:
-    """Of HTTP's own chunks, which here carry those of aws-chunked."""
-    said = {"x-amz-content-sha256": STREAMING, "x-amz-decoded-content-length": "3"}
-    lines = "".join(f"{n}: {v}\r\n" for n, v in wire.signed("PUT", "/bucket/chunks", said))
+def test_malformed_chunk_headers_are_rejected(wire: Wire, first: bytes, fine: bool) -> None:
+    """These are HTTP chunks, which carry the aws-chunked body."""
+    streaming = {"x-amz-content-sha256": STREAMING, "x-amz-decoded-content-length": "3"}
+    lines = "".join(f"{n}: {v}\r\n" for n, v in wire.signed("PUT", "/bucket/chunks", streaming))
     inside = framed(b"abc")
     body = first % len(inside) + inside + b"\r\n0\r\n\r\n"
     head = f"PUT /bucket/chunks HTTP/1.1\r\n{lines}Transfer-Encoding: chunked\r\n\r\n"
@@ -464,7 +464,7 @@ def test_headers_beyond_the_maximum(wire: Wire, ended: bool) -> None:
     assert (answer.status, answer.code) == (400, "RequestHeaderSectionTooLarge")
 
 
-def test_requests_on_one_connection_follow_each_other(wire: Wire) -> None:
+def test_pipelined_requests_are_served_in_order(wire: Wire) -> None:
     wire.ask("PUT", "/bucket/one", b"1")
     lines = "".join(f"{n}: {v}\r\n" for n, v in wire.signed("GET", "/bucket/one"))
     request = f"GET /bucket/one HTTP/1.1\r\n{lines}\r\n".encode()
@@ -475,7 +475,7 @@ def test_requests_on_one_connection_follow_each_other(wire: Wire) -> None:
             more = connection.recv(65536)
             assert more
             data += more
-    # A refused small upload is skipped, and the connection goes on.
+    # The body of a small rejected upload is discarded, and the connection stays open.
     with wire.connect() as connection:
         connection.sendall(
             b"PUT /bucket/x HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\nhello" + request
@@ -488,7 +488,7 @@ def test_requests_on_one_connection_follow_each_other(wire: Wire) -> None:
     assert b"403 Forbidden" in data and b"200 OK" in data
 
 
-def test_an_early_answer_reaches_a_client_that_still_uploads(wire: Wire) -> None:
+def test_early_error_reaches_a_client_that_is_still_uploading(wire: Wire) -> None:
     with wire.connect() as connection:
         connection.sendall(b"PUT /bucket/x HTTP/1.1\r\nHost: h\r\nContent-Length: 90000000\r\n\r\n")
         for _ in range(40):
@@ -498,7 +498,7 @@ def test_an_early_answer_reaches_a_client_that_still_uploads(wire: Wire) -> None
     assert answer.headers["connection"] == "close"
 
 
-def test_a_header_that_never_ends_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_incomplete_header_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "HEADER_TIMEOUT_S", 0.2)
     with listening(S3TestServer()) as world:
         for opening in (b"", b"GET / HT", b"\r\n"):
@@ -507,7 +507,7 @@ def test_a_header_that_never_ends_is_given_up(monkeypatch: pytest.MonkeyPatch) -
                 assert connection.recv(100) == b""
 
 
-def test_an_upload_that_stalls_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stalled_upload_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "BODY_PROGRESS_TIMEOUT_S", 0.2)
     with listening(S3TestServer()) as world:
         wire = Wire(world)
@@ -521,7 +521,7 @@ def test_an_upload_that_stalls_is_given_up(monkeypatch: pytest.MonkeyPatch) -> N
         assert (answer.status, answer.code) == (400, "RequestTimeout")
 
 
-def test_a_client_that_takes_nothing_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_client_that_stops_reading_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "BODY_PROGRESS_TIMEOUT_S", 0.3)
     with listening(S3TestServer()) as world:
         wire = Wire(world)
@@ -546,7 +546,7 @@ def test_a_client_that_takes_nothing_is_cut_off(monkeypatch: pytest.MonkeyPatch)
             assert taken < size
 
 
-def test_a_download_that_breaks_is_never_ended_cleanly(wire: Wire) -> None:
+def test_failed_download_aborts_the_connection(wire: Wire) -> None:
     size = 2 * limits.MIB
     wire.ask("PUT", "/bucket/breaks", bytes(size))
     wire.world.store.break_after = limits.MIB
@@ -561,12 +561,12 @@ def test_a_download_that_breaks_is_never_ended_cleanly(wire: Wire) -> None:
                 raise ConnectionError("ended short")
             taken += len(got)
     assert wire.world.store.readers[-1].closed
-    wire.world.store.break_after = 0  # before the first byte it is an honest error
+    wire.world.store.break_after = 0  # a failure before the first byte is a normal error response
     answer = wire.ask("GET", "/bucket/breaks")
     assert (answer.status, answer.code) == (503, "ServiceUnavailable")
 
 
-# ---- the cluster's troubles ---------------------------------------------------------------------------------------
+# ---- cluster failures -------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -583,7 +583,7 @@ def test_a_download_that_breaks_is_never_ended_cleanly(wire: Wire) -> None:
         getattr(value, "args", [value])[0] if isinstance(value, Exception) else str(value)
     ),
 )
-def test_failures_inside_become_s3_errors(
+def test_internal_failures_become_s3_errors(
     wire: Wire, failure: Exception, status: int, code: str
 ) -> None:
     for place in ("store", "identity"):
@@ -613,12 +613,10 @@ def test_anonymous_requests_are_denied(wire: Wire) -> None:
         assert (answer.status, answer.code) == (403, "AccessDenied")
 
 
-def test_in_flight_is_given_back(wire: Wire) -> None:
+def test_in_flight_gauge_returns_to_zero(wire: Wire) -> None:
     wire.ask("GET", "/bucket/none")
     wire.ask("GET", "/bucket")
-    wait_for(
-        "the server has come so far", lambda: not any(wire.world.metrics.running.values()), 10, 0.01
-    )
+    wait_for("no request in flight", lambda: not any(wire.world.metrics.running.values()), 10, 0.01)
 
 
 def test_health_and_metrics(wire: Wire) -> None:

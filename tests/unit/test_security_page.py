@@ -1,4 +1,4 @@
-"""What docs/SECURITY.md says in its tables is what the program does."""
+"""Tests that the tables of docs/SECURITY.md match the code."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from tests.unit import documents
 PAGE = documents.read("docs/SECURITY.md")
 
 
-def test_the_names_that_stand_for_others() -> None:
+def test_action_alias_table_matches_the_code() -> None:
     assert documents.table_below(PAGE, "| name | stands for |") == [
         f"| `{name}` | {', '.join(f'`{action}`' for action in actions)} |"
         for name, actions in STANDS_FOR.items()
     ]
 
 
-def test_every_built_in_policy_has_a_row_with_its_other_name() -> None:
+def test_built_in_policy_table_matches_the_code() -> None:
     rows = documents.table_below(PAGE, "| policy | gives |")
     named = [re.findall(r"`(\w+)`", documents.cells(row)[0]) for row in rows]
     assert sorted(name for row in named for name in row) == sorted(BUILT_IN_POLICIES)

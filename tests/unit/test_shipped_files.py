@@ -1,4 +1,4 @@
-"""Files that `holdfast export` prints are the ones of the repository, and every package has them."""
+"""Tests that `holdfast export` prints the repository's files and that every distribution includes them."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ SOURCES = {
 
 
 @pytest.mark.parametrize("what", BundledFile)
-def test_what_is_printed_is_what_is_tested(what: BundledFile) -> None:
+def test_export_prints_the_repository_file(what: BundledFile) -> None:
     done = run("export", what.value)
     assert done.exit_code == 0
     assert done.stdout_bytes == (ROOT / SOURCES[what]).read_bytes()
 
 
-def test_wheel_source_distribution_and_image_have_them() -> None:
-    """In the packages they are symbolic links: whatever builds a wheel needs what they point to."""
+def test_wheel_sdist_and_image_include_the_files() -> None:
+    """The package contains symbolic links, so a build needs their targets."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     assert "static/*" in project["tool"]["setuptools"]["package-data"]["*"]
     copied = " ".join(

@@ -1,4 +1,4 @@
-"""What a healthy start logs: nothing that looks like a fault."""
+"""Tests that a healthy startup logs nothing that looks like a fault."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def node(**parts: Any) -> Node:
     return cast(Node, SimpleNamespace(log=get_logger("test"), inbound=inbound, **parts))
 
 
-def test_drives_are_not_called_unformatted_before_the_cluster_is_known() -> None:
+def test_unformatted_drives_are_not_logged_before_bootstrap() -> None:
     with capture_logs() as logs:
         Node.on_drive(node(engine=None), drive(DriveState.UNFORMATTED))
         assert not logs
@@ -35,7 +35,7 @@ def test_drives_are_not_called_unformatted_before_the_cluster_is_known() -> None
 
 
 @pytest.mark.parametrize(("new", "level"), [(Status.UP, "info"), (Status.DEAD, "warning")])
-def test_a_peer_that_comes_is_no_warning(new: Status, level: str) -> None:
+def test_peer_coming_online_is_not_a_warning(new: Status, level: str) -> None:
     with capture_logs() as logs:
         Node.on_member(node(), "n2:9002", Status.UNKNOWN, new)
     assert [line["log_level"] for line in logs] == [level]

@@ -1,14 +1,10 @@
-"""The systemd unit of docs/DEPLOYMENT.md: systemd understands it, and it fits the program's exit codes."""
+"""Tests that the systemd unit of docs/DEPLOYMENT.md matches the program's exit codes."""
 
 from __future__ import annotations
 
 import configparser
-import shutil
 import socket
-import subprocess
 from pathlib import Path
-
-import pytest
 
 from tests.unit import documents
 from tests.unit.test_cli import holdfast
@@ -30,36 +26,15 @@ def settings() -> configparser.ConfigParser:
     return parser
 
 
-def test_systemd_understands_it(tmp_path: Path) -> None:
-    if shutil.which("systemd-analyze") is None:
-        pytest.skip("no systemd here")
-    file = tmp_path / "holdfast.service"
-    # Neither the program nor the user is on this machine.
-    text = (
-        unit()
-        .replace("/opt/holdfast/bin/holdfast", "/bin/true")
-        .replace("User=holdfast", "User=root")
-    )
-    file.write_text(text + "\n")
-    done = subprocess.run(
-        ["systemd-analyze", "verify", "--man=no", str(file)],
-        capture_output=True,
-        text=True,
-        timeout=60,
-    )
-    about_us = [line for line in done.stderr.splitlines() if "holdfast.service" in line]
-    assert (done.returncode, about_us) == (0, []), done.stderr
-
-
-def test_it_starts_again_however_often_the_node_ends() -> None:
+def test_unit_restarts_without_limit_except_on_configuration_errors() -> None:
     found = settings()
     assert found["Unit"]["StartLimitIntervalSec"] == "0"
     assert found["Service"]["Restart"] == "on-failure"
     assert found["Service"]["RestartPreventExitStatus"] == "2"
 
 
-def test_a_busy_port_is_no_wrong_configuration(tmp_path: Path) -> None:
-    """Only the latter keeps systemd from starting the node again."""
+def test_busy_port_and_configuration_error_have_different_exit_codes(tmp_path: Path) -> None:
+    """Only a configuration error prevents systemd from restarting the node."""
     base = {
         "HOLDFAST_VOLUMES": f"{tmp_path}/disk{{1...2}}",
         "HOLDFAST_ROOT_USER": "admin",

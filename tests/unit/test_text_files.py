@@ -1,4 +1,4 @@
-"""Files that people save, in the encodings and line ends that editors write."""
+"""Tests reading configuration, secret and policy files in the encodings and line endings that editors write."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def settings(**environment: str) -> Settings:
 
 
 @pytest.mark.parametrize("how", SAVED)
-def test_all_that_editors_save_is_the_same_text(tmp_path: Path, how: str) -> None:
+def test_all_supported_encodings_give_the_same_text(tmp_path: Path, how: str) -> None:
     file = tmp_path / "holdfast.toml"
     file.write_bytes(SAVED[how])
     assert text_files.read(file) == TEXT
@@ -50,13 +50,11 @@ def test_all_that_editors_save_is_the_same_text(tmp_path: Path, how: str) -> Non
         (TEXT.encode("cp1252"), "line 2 is not UTF-8 .* Windows-1252 .*save it as UTF-8"),
         (TEXT.encode("utf-16-le"), "UTF-16 without a byte order mark: save it as UTF-8"),
         ("region".encode("utf-16-le"), "UTF-16 without a byte order mark: save it as UTF-8"),
-        (codecs.BOM_UTF16_LE + b"abc", "begins as UTF-16 and does not go on so: save it as UTF-8"),
+        (codecs.BOM_UTF16_LE + b"abc", "UTF-16 byte order mark but .*save it as UTF-8"),
         (b"x" * (MAX_CONFIG_BYTES + 1), "too large"),
     ],
 )
-def test_what_cannot_be_read_is_named_with_the_remedy(
-    tmp_path: Path, data: bytes, reason: str
-) -> None:
+def test_unreadable_file_error_has_a_remedy(tmp_path: Path, data: bytes, reason: str) -> None:
     file = tmp_path / "holdfast.toml"
     file.write_bytes(data)
     with pytest.raises(ValueError, match=reason):
@@ -74,12 +72,12 @@ def test_a_secret_is_the_same_however_its_file_was_saved(tmp_path: Path, encodin
     assert settings(ROOT_PASSWORD_FILE=str(file)).root_password.value == "schlüssel und schloss"
 
 
-def test_white_space_around_a_secret_counts_and_is_named(tmp_path: Path) -> None:
+def test_whitespace_around_a_secret_is_kept_with_a_warning(tmp_path: Path) -> None:
     file = tmp_path / "secret"
     file.write_text("long-enough \n")
     found = settings(ROOT_PASSWORD_FILE=str(file))
     assert found.root_password.value == "long-enough "
-    assert [w for w in found.warnings if "white space, which counts" in w and str(file) in w]
+    assert [w for w in found.warnings if "white space" in w and str(file) in w]
     file.write_text("long-enough\n")
     assert settings(ROOT_PASSWORD_FILE=str(file)).warnings == ()
 
@@ -93,8 +91,8 @@ def test_a_secret_may_come_through_a_pipe(tmp_path: Path) -> None:
     writer.join()
 
 
-def test_what_was_stored_under_a_secret_with_its_mark_still_opens(tmp_path: Path) -> None:
-    """Earlier versions took the mark for a part of the secret, and sealed the identities with that."""
+def test_secret_with_byte_order_mark_is_kept_as_the_previous_secret(tmp_path: Path) -> None:
+    """Earlier versions treated the byte order mark as part of the secret and encrypted the identities with it."""
     file = tmp_path / "secret"
     file.write_bytes("a-long-cluster-secret\n".encode("utf-8-sig"))
     marked = Secret("\ufeffa-long-cluster-secret")

@@ -1,7 +1,6 @@
-"""What the node's HTTP server takes from uvicorn without a promise of it.
+"""Tests the private uvicorn interfaces that the HTTP server depends on.
 
-Where another version lacks something of it, or asks more of a connection, these tests name that. Then mend
-node/http/server.py, and raise the bound in pyproject.toml with the version that was tested.
+If a new version fails here, adapt node/http/server.py and then raise the version limit in pyproject.toml.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def assigned(owner: type) -> set[str]:
-    """Whatever methods of a class assign."""
+    """Returns the attributes that the methods of a class assign."""
     return {
         node.attr
         for node in ast.walk(ast.parse(inspect.getsource(owner)))
@@ -35,7 +34,7 @@ def assigned(owner: type) -> set[str]:
 
 
 def used(where: Any, *paths: str) -> set[str]:
-    """Names that a module or function reads behind any of the paths: "self._server" finds `startup`."""
+    """Returns the attributes that a module or function reads from any of the paths, such as "self._server"."""
     tree = ast.parse(textwrap.dedent(inspect.getsource(where)))
     return {
         node.attr
@@ -58,10 +57,10 @@ def test_uvicorn_has_what_the_server_uses(owner: type, names: set[str]) -> None:
     assert not lacking, f"uvicorn {version('uvicorn')}: {owner.__name__} lacks {lacking}"
 
 
-def test_connections_have_what_uvicorn_asks_of_them() -> None:
+def test_connections_have_the_methods_that_uvicorn_calls() -> None:
     asked = used(Server.shutdown, "connection")
     assert "shutdown" in asked, "uvicorn ends connections in another way"
-    asked.discard("retire")  # of servers with a time as a lame duck, which ours have not
+    asked.discard("retire")  # only for servers with a lame-duck period
     lacking = sorted(asked - set(dir(HttpConnection)))
     assert not lacking, f"uvicorn {version('uvicorn')} asks connections for {lacking}"
 

@@ -1,4 +1,4 @@
-"""Libraries of others that the console carries: each is what its source gave out, with its licence beside it."""
+"""Tests that the console's vendored libraries match their recorded checksums and include their licences."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 VENDOR = Path(__file__).resolve().parents[2] / "node/console/static/vendor"
 
 
-def test_each_vendored_file_is_the_one_that_is_named() -> None:
+def test_vendored_files_match_their_checksums() -> None:
     lines = (VENDOR / "SOURCES.txt").read_text("utf-8").splitlines()
     named = {name: digest for digest, name, _ in map(str.split, lines[1:])}
     there = {

@@ -1,0 +1,27 @@
+"""Caches the stateless parts of the CLI and the console that Typer and FastAPI would rebuild for every test."""
+
+from functools import cache
+
+import pytest
+import typer.main
+from fastapi.utils import create_model_field
+from pydantic.fields import FieldInfo
+
+
+@pytest.fixture(scope="session", autouse=True)
+def cache_commands_and_validators():
+    fields = {}
+
+    def cached_field(*, type_, field_info=None, **options):
+        # FastAPI's own repr() omits the constraints.
+        info = field_info and (type(field_info), list(FieldInfo.__repr_args__(field_info)))
+        key = type_, repr((options, info, getattr(field_info, "__dict__", None)))
+        if key not in fields:
+            fields[key] = create_model_field(type_=type_, field_info=field_info, **options)
+        return fields[key]
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("typer.testing._get_command", cache(typer.main.get_command))
+        patch.setattr("fastapi.routing.create_model_field", cached_field)
+        patch.setattr("fastapi.dependencies.utils.create_model_field", cached_field)
+        yield
