@@ -11,7 +11,7 @@ from iam.model import canonical_id, owner_shown
 from node.buckets.access_log import TARGET, Target, target_setting
 from node.protocol import record as records
 from tests.fakes.console_server import Console
-from tests.unit.test_console_doors import allow, user
+from tests.unit.test_console_authorization import allow, user
 
 OBJECT = "/api/buckets/photos/object?key=a"
 BUCKET_ARN, KEYS_ARN = "arn:aws:s3:::photos", "arn:aws:s3:::photos/*"

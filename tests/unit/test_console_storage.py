@@ -12,7 +12,7 @@ import pytest
 
 from node.console.zip_download import names_in_archive
 from tests.fakes.console_server import HOST, Console
-from tests.unit.test_console_doors import allow, user
+from tests.unit.test_console_authorization import allow, user
 
 PHOTOS = "/api/buckets/photos"
 OBJECT = f"{PHOTOS}/object"
