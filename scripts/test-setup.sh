@@ -57,7 +57,7 @@ need nft nftables
 need mkfs.ext4 e2fsprogs
 need losetup mount
 need unshare util-linux
-need chromium chromium
+need chromium-headless-shell chromium-headless-shell
 need rpmbuild rpm
 
 unpacked=no

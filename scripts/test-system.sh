@@ -29,7 +29,7 @@ echo "== other clusters"
   tests/cluster || failed=$?
 
 echo "== real servers, clients, browser and drive processes"
-"${run[@]}" -n 3 --dist loadfile -o timeout=600 \
+"${run[@]}" -n 3 --dist loadfile --no-loadscope-reorder -o timeout=600 \
   tests/interop tests/browser tests/compat tests/contract || failed=$?
 
 echo "== simulation, crash points and properties"
