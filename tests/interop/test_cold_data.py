@@ -22,7 +22,7 @@ CLASSES = {"SSES3": "proxy/sse-s3", "SSEKMS": "proxy/sse-kms", "DIRECT": "minio/
 
 @pytest.fixture(scope="module")
 def started(servers):
-    world = Targets(servers, documented_policy("| permissions of the access key there |", "\n"))
+    world = Targets(servers, documented_policy("| permissions at the target |", "\n"))
     world.create_bucket("plain")
     world.create_bucket("sse-s3", encryption="AES256")
     world.create_bucket("sse-kms", encryption="aws:kms")

@@ -16,7 +16,7 @@ from tests.servers.process import until
 
 MIB = 1 << 20
 PARTS = [os.urandom(5 * MIB), b"last"]
-PERMISSIONS = ("**Permissions of the access key there:**", "Give it no more")
+PERMISSIONS = ("The target's access key needs these permissions:", "Limit the key")
 TARGETS = ["minio", "proxy", "holdfast"]
 
 

@@ -160,7 +160,7 @@ def test_the_environments_shown_are_right(name: str) -> None:
 
 def test_ports_are_the_defaults() -> None:
     defaults = {option.variable: option.default for option in OPTIONS}
-    rows = cells_of("docs/DEPLOYMENT.md", "| port | setting | what | who must reach it |")
+    rows = cells_of("docs/DEPLOYMENT.md", "| port | setting | serves | used by |")
     assert len(rows) == 3
     for port, setting, *_ in rows:
         variable = setting.strip("`")
