@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import json
-import shutil
 import socket
 import stat
 import tarfile
-import tempfile
 import time
 import urllib.error
 import urllib.request
@@ -23,24 +21,31 @@ from .snapshots import connect
 
 pytestmark = pytest.mark.timeout(300)
 
-AUDIT = Path(tempfile.mkdtemp(prefix="holdfast-audit-")) / "audit.jsonl"  # of both nodes
-CLOSED_PORT = socket.socket()  # reserves a port and never listens
-CLOSED_PORT.bind(("127.0.0.1", 0))
 HOOK_PASSWORD, HOOK_PATH, REMOTE_SECRET = "hook/pass+word", "T0KEN-of-a-hook", "remote+secret/value"
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[DevCluster]:
-    closed = f"127.0.0.1:{CLOSED_PORT.getsockname()[1]}"
-    with DevCluster(
-        nodes=2,
-        drives=2,
-        HOLDFAST_WEBHOOKS=f"hook=http://me:{quote(HOOK_PASSWORD, safe='')}@{closed}/{HOOK_PATH}",
-        HOLDFAST_AUDIT=str(AUDIT),
-        HOLDFAST_REPLICATION_TARGETS=f"backup=http://REMOTEKEY:{REMOTE_SECRET}@{closed}",
-    ) as world:
+def audit(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The audit log of both nodes."""
+    return tmp_path_factory.mktemp("audit") / "audit.jsonl"
+
+
+@pytest.fixture(scope="module")
+def world(audit: Path) -> Iterator[DevCluster]:
+    unused = socket.socket()  # reserves a port and never listens
+    unused.bind(("127.0.0.1", 0))
+    closed = f"127.0.0.1:{unused.getsockname()[1]}"
+    with (
+        unused,
+        DevCluster(
+            nodes=2,
+            drives=2,
+            HOLDFAST_WEBHOOKS=f"hook=http://me:{quote(HOOK_PASSWORD, safe='')}@{closed}/{HOOK_PATH}",
+            HOLDFAST_AUDIT=str(audit),
+            HOLDFAST_REPLICATION_TARGETS=f"backup=http://REMOTEKEY:{REMOTE_SECRET}@{closed}",
+        ) as world,
+    ):
         yield world
-    shutil.rmtree(AUDIT.parent)
 
 
 @pytest.fixture(autouse=True)
@@ -190,7 +195,7 @@ def test_invalid_config_file_is_rejected_before_any_change(
     assert "invalid" not in world.run("user", "list").stdout
 
 
-def test_audit_log_records_s3_iam_and_admin_requests(world: DevCluster) -> None:
+def test_audit_log_records_s3_iam_and_admin_requests(world: DevCluster, audit: Path) -> None:
     client = world.client(1)
     client.create_bucket(Bucket="audited")
     client.put_object(Bucket="audited", Key="a key/ü", Body=b"12345")
@@ -215,7 +220,7 @@ def test_audit_log_records_s3_iam_and_admin_requests(world: DevCluster) -> None:
     }
     end = time.monotonic() + 30
     while True:
-        text = AUDIT.read_text()
+        text = audit.read_text()
         lines = {
             (each.get("action"), each["path"], each["status"]): each
             for each in map(json.loads, text.splitlines())
