@@ -15,6 +15,7 @@ from iam.model import Directory, MasterKey
 from iam.secrets import NONCE_BYTES, unwrap_key, wrap_key
 from node.errors import CodedError, DataCorrupt
 from node.guard.policy import ADMIN
+from node.identity.changes import DirectoryChanges
 from node.model.encryption import VAULT_PREFIX
 from node.runtime.ports import Clock, Rng
 
@@ -22,17 +23,11 @@ from node.runtime.ports import Clock, Rng
 DEFAULT_KEY_NAME = "holdfast"
 
 
-class MasterKeyCreator(Protocol):
-    """The part of `DirectoryChanges` that creates master keys."""
-
-    def create_master_key(self, name: str, *, deadline: float) -> Awaitable[MasterKey]: ...
-
-
 class DirectorySource(Protocol):
     """The part of `Identity` that reads and changes the directory."""
 
     @property
-    def changes(self) -> MasterKeyCreator: ...
+    def changes(self) -> DirectoryChanges: ...
 
     def directory(self, *, deadline: float) -> Awaitable[Directory]: ...
 

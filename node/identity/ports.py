@@ -5,27 +5,6 @@ from __future__ import annotations
 from typing import Protocol
 
 
-class Document(Protocol):
-    """The contents and version of a system document."""
-
-    @property
-    def data(self) -> bytes: ...
-    @property
-    def version(self) -> int: ...
-
-
-class Documents(Protocol):
-    """Store of small system documents that are read and replaced by quorum."""
-
-    async def read(self, name: str, *, deadline: float) -> Document | None:
-        """Returns the document, or None if it does not exist. Raises Unavailable without a quorum."""
-
-    async def write(
-        self, name: str, data: bytes, *, expected: int | None, deadline: float
-    ) -> Document:
-        """Replaces version `expected` (0 to create). Raises DocumentConflict if the stored version differs."""
-
-
 class Broadcaster(Protocol):
     """Notifies the other nodes of a change: sends `announcement(version)` and checks responses with `applied`."""
 

@@ -33,13 +33,13 @@ from iam.ids import assign_owner_names
 from iam.model import Directory
 from iam.stored import format_of
 from node import limits
-from node.buckets.documents import DocumentConflict
+from node.buckets.documents import Document, DocumentConflict, Documents
 from node.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES
 from node.errors import DeadlineExceeded, HoldfastError, OutcomeUnknown, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN, JOBS
 from node.identity.directory_encryption import DOCUMENT, DecryptedDirectory, DirectoryCipher
-from node.identity.ports import Broadcaster, Document, Documents, LocalCopies
+from node.identity.ports import Broadcaster, LocalCopies
 from node.observe.metrics.identity import IdentityMetrics
 from node.runtime.ports import Clock, Rng
 from node.runtime.scheduling import aligned_delay

@@ -18,6 +18,7 @@ from iam.evaluate import CompiledPolicy, Decision, Request
 from iam.minio.requests import SERVICE_ACCOUNT
 from iam.model import ROOT, Directory, Ids
 from iam.sigv4 import Authentication, PostPolicy, RequestParts
+from node.buckets.documents import Documents
 from node.config.feature_levels import MINIO_POLICIES
 from node.config.options import Secret
 from node.config.settings import Settings
@@ -34,7 +35,7 @@ from node.identity.changes import DirectoryChanges
 from node.identity.directory_encryption import DirectoryCipher, Keks, derive_keks
 from node.identity.key_usage import KeyUsageTracker
 from node.identity.mfa_verifier import MfaVerifier
-from node.identity.ports import Broadcaster, Documents, LocalCopies
+from node.identity.ports import Broadcaster, LocalCopies
 from node.identity.replica import DirectoryReplica, DirectorySnapshot
 from node.identity.service_roles import ServiceRoles
 from node.identity.sessions import Sessions
