@@ -1,0 +1,1 @@
+"""Crash tests: they cut the power at every step of a request and check the cluster afterwards."""

@@ -1,4 +1,4 @@
-"""Stories of many deletes in one request. Each key has an outcome of its own: one of them is watched."""
+"""Crash scenarios for DeleteObjects. Each key has its own outcome, and one key is observed."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.crash.story import KEY, LARGE_OLD, SMALL_OLD, Step, Story, object_see
 from tests.crash.version_stories import versions, versions_seen
 from tests.crash.world import COORDINATOR, CrashWorld
 
-_OTHERS = ("a", "z")  # before and behind the key that is watched
+_OTHERS = ("a", "z")  # sorted before and after the observed key
 
 
 def _with_others(prepare: Step) -> Step:
@@ -23,7 +23,7 @@ def _with_others(prepare: Step) -> Step:
 
 
 async def _delete_all(world: CrashWorld, deletions: Sequence[Deletion]) -> None:
-    """What became of KEY is the answer."""
+    """Deletes the keys, and raises the error of `KEY` if there is one."""
     outcomes = await world.on(
         COORDINATOR, lambda o, d: o.delete_all("bucket", deletions, deadline=d)
     )
@@ -44,7 +44,7 @@ async def _by_id(world: CrashWorld) -> None:
 
 
 async def _newest(world: CrashWorld) -> None:
-    """Older ones become current."""
+    """Deletes the newest version, so that an older one becomes current."""
     wanted = [Deletion(key="not there"), Deletion(key=KEY, version=world.notes["version"])]
     await _delete_all(world, wanted)
 

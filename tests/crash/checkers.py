@@ -1,4 +1,4 @@
-"""What has to hold after any power-off. A checker says what it found wrong by AssertionError."""
+"""Checks the invariants that must hold after any power-off. Each checker raises `AssertionError`."""
 
 from __future__ import annotations
 
@@ -14,11 +14,10 @@ DEADLINE_SLACK_S = 1.0
 
 
 class Seen:
-    """What was seen of a story so far.
+    """The states observed so far in a scenario.
 
-    An acknowledged request shows from its answer on. Of another one the outcome is unknown, as if it were
-    under way still: it may be seen later than it was asked for, but once it was seen it stays; and when
-    every node is back and repair is done, every node shows the same and nothing changes any more.
+    An acknowledged request is visible from its response on. An unacknowledged one may become visible later, but
+    then stays visible. After all nodes are back and repair has finished, every node shows the same final state.
     """
 
     def __init__(self, story: Story, may_be: Iterable[Hashable], because: str) -> None:
@@ -56,7 +55,7 @@ class Seen:
 async def look(
     world: CrashWorld, story: Story, seen: Seen, when: str, *, final: bool = False
 ) -> None:
-    """Every node that runs is asked. `final`: what the first one shows is for ever."""
+    """Reads the state from every online node. With `final`, the first state observed must never change."""
     for number in world.lit():
         state = await story.look(world, number)
         seen.add(state, f"node {number}, {when},")
@@ -81,7 +80,7 @@ def buffers_free(world: CrashWorld) -> None:
 
 
 def no_leftovers(world: CrashWorld) -> None:
-    """On no drive is anything undecided, staged, queued, older than the version, or without an owner."""
+    """Checks that no drive holds in-doubt writes, staged or orphaned files, or queued repairs."""
     found: list[str] = []
     for node in world.up():
         for index, drive in enumerate(node.drives):
@@ -91,7 +90,7 @@ def no_leftovers(world: CrashWorld) -> None:
 
 
 def registers_agree(world: CrashWorld) -> None:
-    """Every drive holds the same single version of every key, and no shard file but what those name."""
+    """Checks that all drives hold the same single version of each key, and only the shard files that it references."""
     versions: dict[bytes, dict[tuple[bytes, ...], list[str]]] = {}
     remaining: list[str] = []
     drives = 0
@@ -126,7 +125,7 @@ def registers_agree(world: CrashWorld) -> None:
 
 
 def no_orphaned_parts(world: CrashWorld) -> None:
-    """Every upload has ended by now: records of parts and uploads are gone."""
+    """Checks that finished uploads left no part or upload records."""
     drive = world.up()[0].drives[0]
     found = []
     for row, value in drive.disk.engine.scan(rows.REGISTER, rows.after(rows.REGISTER)):
@@ -140,7 +139,7 @@ def no_orphaned_parts(world: CrashWorld) -> None:
 
 
 async def whole(world: CrashWorld) -> None:
-    """The census: every object has all its shards."""
+    """Checks with a redundancy scan that every object has all its shards."""
     census = await world.census(world.lit()[0])
     lacking = [(short.key, sorted(short.missed)) for short in census.lacking]
     assert census.whole, f"short of shards: {lacking}, objects by shards {dict(census.by_shards)}"

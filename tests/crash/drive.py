@@ -1,9 +1,8 @@
-"""A drive in memory whose syncs take time, and which a power-off may cut at any operation.
+"""A `MemoryDrive` whose flushes take time and which can lose power at any operation.
 
-What is written is seen at once and durable after the next flush; answers that name it wait for that, as
-node.storage_engine.catalog.syncer has it. A power-off keeps, loses or tears what was not flushed: of the catalog
-a beginning of its batches is left, since its log is read up to the first broken record; of a shard file that
-was being written anything may be left.
+As in node.storage_engine.catalog.syncer, a write is visible immediately and durable after the next flush, and its
+response waits for that flush. A power-off keeps, loses or tears unflushed data: a prefix of the catalog's batches
+survives, and any part of a shard file that was being written.
 """
 
 from __future__ import annotations
@@ -29,10 +28,10 @@ _READING = frozenset(
 
 
 class Watch(Protocol):
-    """Who numbers the operations of a drive."""
+    """Counts the operations of a drive."""
 
     def before(self, label: str, tells: bool) -> bool:
-        """False: the power went, and it does not happen."""
+        """Returns False if the power was cut, so the operation must not run."""
         ...
 
     def after(self) -> None: ...
@@ -56,17 +55,16 @@ class CrashDrive(MemoryDrive):
         )
         self._flushing = False
         self._unanswered: list[Callable[[], None]] = []
-        self._let_go: list[bytes] = []  # files whose last record went in a batch not flushed yet
+        self._let_go: list[bytes] = []  # files whose last record was removed in an unflushed batch
 
     @property
     def unsynced(self) -> int:
-        """Batches and unfinished files that a power-off decides about."""
+        """The number of unflushed batches and unfinished files."""
         return self.disk.engine.unsynced + len(self.stages)
 
-    # ---- serving ---------------------------------------------------------------------------------
     def _serve(self, frame: bytes, answered: Callable[[drive_ops.Reply], None]) -> None:
         name = operation_of(frame[16:]) or "unknown"
-        counted = name != "Check"  # the drive state check is no part of any story
+        counted = name != "Check"  # the periodic health check is not part of any scenario
         if counted and not self.watch.before(name, name not in _READING):
             return
         reply, waits = self.answer(frame)
@@ -91,7 +89,6 @@ class CrashDrive(MemoryDrive):
         self._write_out()
         self._flush_lazily()
 
-    # ---- the syncer --------------------------------------------------------------------------------
     def _flush_lazily(self) -> None:
         if self.disk.engine.unsynced and self._lazy is None and not self._flushing:
             self._lazy = asyncio.get_running_loop().call_later(DRIVE_LAZY_SYNC_S, self._flush)
@@ -135,7 +132,6 @@ class CrashDrive(MemoryDrive):
         else:
             self._flush_lazily()
 
-    # ---- power -------------------------------------------------------------------------------------
     def power_off(self) -> None:
         self.running = False
         if self._lazy is not None:
@@ -151,12 +147,11 @@ class CrashDrive(MemoryDrive):
                 engine.forget_unsynced(rng.randint(0, engine.unsynced))
         for data_id, written in self.stages.items():
             if unsynced is not Unsynced.LOST:
-                # A file that a record names is rebuilt beside itself, and stays as it is.
+                # A referenced file is rebuilt under a temporary name, so it stays unchanged.
                 self.disk.files.setdefault(data_id, _left(written, unsynced, rng))
 
-    # ---- what the checkers ask ---------------------------------------------------------------------
     def age(self, now_s: float) -> None:
-        """As if the wall clock stood at `now_s`: what has a bound goes."""
+        """Removes everything that has expired at wall clock time `now_s`."""
         self.housekeep(now_s)
         self.disk.engine.flush()
         let_go, self._let_go = self._let_go, []
@@ -167,7 +162,7 @@ class CrashDrive(MemoryDrive):
                 self.disk.files.pop(data_id, None)
 
     def leftovers(self) -> list[str]:
-        """What should not be on a drive where nothing is under way."""
+        """Describes everything that should not be on an idle drive."""
         catalog = self.catalog
         found = [f"undecided write of {key!r}" for key in catalog.in_doubt]
         found += [f"staged file {data_id.hex()}" for data_id in catalog.staged]

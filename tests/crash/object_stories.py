@@ -1,4 +1,4 @@
-"""Stories of objects and buckets: what a client does all day."""
+"""Crash scenarios for object and bucket requests."""
 
 from __future__ import annotations
 
@@ -74,7 +74,6 @@ def _object_story(name: str, old: bytes | None, new: bytes | None, act: Step) ->
     )
 
 
-# ---- buckets ---------------------------------------------------------------------------------------
 async def _bucket_seen(world: CrashWorld, at: int) -> bool:
     async def head() -> bool:
         try:
@@ -90,7 +89,7 @@ async def _bucket_seen(world: CrashWorld, at: int) -> bool:
 
 
 async def _bucket_works(world: CrashWorld) -> None:
-    """A bucket that is there takes writes on every node, one that is not takes none."""
+    """Checks that every node accepts writes if and only if the bucket exists."""
     there = await _bucket_seen(world, 1)
     for at in world.lit():
 
@@ -118,7 +117,6 @@ async def _nothing(world: CrashWorld) -> None:
     return None
 
 
-# ---- all of them -----------------------------------------------------------------------------------
 _ABSENT = Conditions(if_none_match=("*",))
 _MATCH = Conditions(if_match=(etag_of(SMALL_OLD),))
 OBJECT_STORIES = [

@@ -1,16 +1,12 @@
-"""Crash points: which node loses power, at which step of a story, and what becomes of what it had not synced.
+"""Enumerates crash points: which node loses power, at which event, and what happens to its unsynced data.
 
-Theory of operation. Everything that happens at a node in a story is an event with a number: the operations of
-its drives (verbs, and flushes of a catalog), and the messages it sends and receives. Virtual time and seeded
-randomness give the same numbers in every run, so (story, node, kind, k) names one moment for good.
+Every drive operation, catalog flush and message of a node is a numbered event. Virtual time and seeded randomness
+give the same numbers in every run, so (scenario, node, kind, k) identifies one moment. "Before k" cuts the power
+before the operation touches the drive or the message leaves; "after k" when the operation is applied but not
+acknowledged, or the message is in flight.
 
-    before k   the power goes before the k-th operation touches the drive, before the k-th message has left
-    after k    the operation is applied and nobody was told; the message is on its way
-
-Two moments differ for the rest of the world only if between them a drive of the node changed or a message left
-it; all else a node knows is in its memory and goes with it. `every` has all moments of that kind, with every outcome
-for what was unsynced and both returns; `distinct` has two runs for each: once with what was unsynced lost, once with it
-kept or torn, once an early return, once a late one. `thinned` takes one of these two.
+Other nodes can distinguish two moments only if a drive changed or a message left between them. Only such moments
+are enumerated.
 """
 
 from __future__ import annotations
@@ -20,13 +16,13 @@ import random
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-_SECOND_WITHIN = 60  # events of a node that the second of two power-offs waits for
+_SECOND_WITHIN = 60  # the second power-off comes within this many events
 
 
 class Victim(enum.StrEnum):
     COORDINATOR = "coordinator"  # the node that serves the request
-    OTHER = "other"  # a member of the set
-    ALL = "all"  # every node, in a moment of the coordinator's
+    OTHER = "other"  # another member of the erasure set
+    ALL = "all"  # every node, at an event of the coordinator
 
 
 class Kind(enum.StrEnum):
@@ -40,32 +36,32 @@ class When(enum.StrEnum):
 
 
 class Unsynced(enum.StrEnum):
-    """What a power-off leaves of what was written and not synced."""
+    """The effect of a power-off on data that was written but not synced."""
 
     KEPT = "kept"
     LOST = "lost"
-    TORN = "torn"  # on each drive a beginning of it, drawn by the point's own seed
+    TORN = "torn"  # each drive keeps a random prefix, seeded by the point
 
 
 class Back(enum.StrEnum):
-    EARLY = "early"  # the node returns before anybody looked
-    LATE = "late"  # after everybody looked
+    EARLY = "early"  # the node restarts before the first read
+    LATE = "late"  # the node restarts after all other nodes were read
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Event:
-    """One thing that happened at a node. `tells`: a drive changed, or a message left."""
+    """A drive operation or message of a node. It is `visible` if a drive changed or a message left."""
 
     kind: Kind
     k: int
     label: str
     tells: bool
-    unsynced: int  # what a power-off right before it would decide about
+    unsynced: int  # unsynced items just before the event
 
 
 @dataclass(frozen=True, slots=True)
 class Point:
-    """One way to lose power. Its text form replays it."""
+    """One crash point. Its text form replays it."""
 
     victim: Victim
     kind: Kind
@@ -84,7 +80,7 @@ class Point:
 
 
 def _moments(events: Iterable[Event]) -> Iterator[tuple[Kind, int, When, int]]:
-    """(kind, k, when, unsynced) of each moment that the rest of the world can tell from the others."""
+    """Yields (kind, k, when, unsynced) for each moment that other nodes can distinguish."""
     last: Event | None = None
     for event in events:
         if event.tells:
@@ -95,7 +91,7 @@ def _moments(events: Iterable[Event]) -> Iterator[tuple[Kind, int, When, int]]:
 
 
 def distinct(victim: Victim, events: Iterable[Event]) -> Iterator[Point]:
-    """For each moment both returns, with two of the outcomes."""
+    """Yields two points per moment: an early and a late restart, one of which loses the unsynced data."""
     for kind, k, when, unsynced in _moments(events):
         other = Unsynced.LOST
         if unsynced:
@@ -106,7 +102,7 @@ def distinct(victim: Victim, events: Iterable[Event]) -> Iterator[Point]:
 
 
 def thinned(points: Iterable[Point]) -> Iterator[Point]:
-    """Of `distinct` one point for each moment, so that every outcome meets every return all the same."""
+    """Keeps one of the two `distinct` points per moment, still pairing every outcome with both restarts."""
     for index, point in enumerate(points):
         moment, late = divmod(index, 2)
         if late == (moment + 1) // 2 % 2:
@@ -114,9 +110,9 @@ def thinned(points: Iterable[Point]) -> Iterator[Point]:
 
 
 def every(victim: Victim, events: Iterable[Event]) -> Iterator[Point]:
-    """For each moment both returns, with every outcome there can be."""
+    """Yields every combination of moment, outcome for unsynced data, and restart."""
     for kind, k, when, unsynced in _moments(events):
-        # Of other nodes that lose power too nobody counted what they had not synced.
+        # The unsynced items of the other nodes were not counted.
         count = len(Unsynced) if victim is Victim.ALL else min(len(Unsynced), unsynced + 1)
         for outcome in (Unsynced.LOST, Unsynced.KEPT, Unsynced.TORN)[:count]:
             for back in Back:
@@ -124,7 +120,7 @@ def every(victim: Victim, events: Iterable[Event]) -> Iterator[Point]:
 
 
 def pairs(events: Sequence[Event], rng: random.Random, count: int) -> Iterator[tuple[Point, Point]]:
-    """Two power-offs, drawn: the first in the story of the coordinator, the second counted from the first on."""
+    """Yields random pairs of points. The first hits the coordinator, and the second is counted from the first."""
     telling = [event for event in events if event.tells]
     for _ in range(count):
         event = rng.choice(telling)

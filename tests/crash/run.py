@@ -1,6 +1,6 @@
-"""Plays a story, cuts the power at one point of it, and lets the checkers look.
+"""Runs a scenario, cuts the power at a crash point, and checks the invariants.
 
-python -m tests.crash STORY[@POINT]      one run again, told line by line; without a point its events
+`python -m tests.crash SCENARIO@POINT` replays one run with a trace. Without a point it lists the events.
 """
 
 from __future__ import annotations
@@ -21,21 +21,21 @@ from tests.crash.story import Story
 from tests.crash.world import COORDINATOR, OTHER, CrashWorld, Meter
 from tests.fakes.in_process_cluster import REQUEST_TIMEOUT_S, NodePoweredOff, simulate_with
 
-QUIET_S = 5.0  # after it every flag is durable and nothing of the preparation is under way
-TAIL_S = 1.5  # what a request does behind its answer, with the last lazy flush
+QUIET_S = 5.0  # until the preparation is finished and durable
+TAIL_S = 1.5  # covers the work after the response, including the last lazy flush
 _SIZES = {
     "node.objects.multipart.MIN_PART_BYTES": _sizes.PART_BYTES,
     "node.shards.body_writer.STRIPE_DATA_BYTES": _sizes.STRIPE_BYTES,
     "node.shards.body_writer.INLINE_SHARD_BYTES": _sizes.INLINE_SHARD_BYTES,
-    "node.drives.gate.DRIVE_STATE_CHECK_S": 30.0,  # no story is about the watch over drives
+    "node.drives.gate.DRIVE_STATE_CHECK_S": 30.0,  # no scenario tests drive health checks
 }
-PATIENCE_S = 5.0  # of who looks while nodes are dark
-SETTLED_S = 11.0  # then every lease that nobody refreshes is over
+PATIENCE_S = 5.0  # for reads while nodes are offline
+SETTLED_S = 11.0  # until every unrefreshed lease has expired
 
 
 @dataclass(slots=True)
 class Outcome:
-    """What the client was told."""
+    """The result that the client received."""
 
     acknowledged: bool = False
     promised: str = "new"
@@ -64,7 +64,7 @@ async def act(world: CrashWorld, story: Story) -> Outcome:
 
 
 async def play(world: CrashWorld, story: Story, meter: Meter) -> Outcome:
-    """The story alone, up to what it does behind its answer."""
+    """Runs the scenario's request and the work that follows its response."""
     world.meters.append(meter)
     await story.prepare(world)
     await asyncio.sleep(QUIET_S)
@@ -84,7 +84,7 @@ async def check(
     outcome: Outcome,
     seen: checkers.Seen | None = None,
 ) -> None:
-    """Everything that has to hold from here on, whoever comes back when."""
+    """Restarts the nodes, runs repair and checks all invariants."""
     checkers.ended_in_time(outcome.took_s, REQUEST_TIMEOUT_S)
     if seen is None:
         seen = _expected(story, point, outcome)
@@ -119,7 +119,7 @@ def _expected(
     story: Story, point: Point | None, outcome: Outcome, *, two: bool = False
 ) -> checkers.Seen:
     if outcome.acknowledged:
-        # Who was shown the old state was promised nothing: a write under way may still come.
+        # A client that saw the old state has no guarantee: a write in flight may still commit.
         names = list(story.states)
         may_be = [story.states[name] for name in names[names.index(outcome.promised) :]]
         return checkers.Seen(story, may_be, f"{outcome.promised} was acknowledged")
@@ -138,9 +138,8 @@ def _told(outcome: Outcome) -> str:
     return "no answer" if outcome.dark else f"{outcome.error!r} after {outcome.took_s:.1f} s"
 
 
-# ---- one run -----------------------------------------------------------------------------------------
 def events_of(story: Story, victim: Victim) -> list[Event]:
-    """The story with nothing broken: what happens at the node that will lose power. It must succeed."""
+    """Runs the scenario without faults and returns the events of the victim node."""
     found: list[Event] = []
 
     async def run(world: CrashWorld) -> None:
@@ -155,8 +154,7 @@ def events_of(story: Story, victim: Victim) -> list[Event]:
 
 
 def crash(story: Story, point: Point | None, trace: Any = None) -> None:
-    """One run, without a point one where nothing breaks. AssertionError says what was wrong, and a note how to
-    run it again."""
+    """Runs the scenario with a power-off at `point`, if any. A failure carries the replay command as a note."""
 
     async def run(world: CrashWorld) -> None:
         if trace is not None:
@@ -173,10 +171,11 @@ def crash(story: Story, point: Point | None, trace: Any = None) -> None:
         raise
 
 
-# ---- two of them ---------------------------------------------------------------------------------------
 def crash_twice(story: Story, first: Point, second: Point, trace: Any = None) -> None:
-    """A second power-off, counted from the first one on: in what is left of the request, in a node's return, in
-    reads, in settlement or in repair. While nodes are dark, 503 is an answer; contradictions are not."""
+    """Runs the scenario with a second power-off during the request, restart, reads, resolution or repair.
+
+    While nodes are offline, 503 is acceptable but contradictory reads are not.
+    """
 
     async def run(world: CrashWorld) -> None:
         if trace is not None:
@@ -215,7 +214,7 @@ async def _look_once(world: CrashWorld, story: Story, seen: checkers.Seen, numbe
 
 
 async def _tolerant(work: Awaitable[object]) -> None:
-    """Nodes lose power under it."""
+    """Awaits `work`, ignoring the errors that a power-off causes."""
     try:
         await work
     except (NodePoweredOff, Unavailable, TimeoutError):
@@ -231,7 +230,7 @@ def failures_of_pairs(story: Story, pairs: Iterable[tuple[Point, Point]]) -> lis
 
 
 def failures(story: Story, points: Iterable[Point]) -> list[str]:
-    """What every one of these runs had to complain of; for another process, so as text."""
+    """Runs every point and returns a description of each failure."""
     return _complaints(lambda point: crash(story, point), points)
 
 
@@ -246,7 +245,7 @@ def _complaints(run: Callable[[Any], None], cases: Iterable[Any]) -> list[str]:
 
 
 def _simulate(run: Any, story: Story) -> None:
-    # Thousands of small worlds: the collector would look at all that is alive for each of them.
+    # Garbage collection during each of the thousands of short runs would be wasted.
     collecting = gc.isenabled()
     gc.disable()
     try:

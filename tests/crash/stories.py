@@ -1,4 +1,4 @@
-"""All stories, by name."""
+"""All crash scenarios, by name."""
 
 from __future__ import annotations
 

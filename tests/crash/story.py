@@ -1,4 +1,4 @@
-"""What a story is, and what the stories share: their sizes, and one object as a node shows it."""
+"""Defines a crash scenario, and the test data and helpers that scenarios share."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from node.limits import KIB
 from tests.crash.world import CrashWorld, settled
 from tests.fakes.in_process_cluster import content
 
-# Sizes of the stories: the rules are the same for small stripes, and a run takes half the time.
+# Small stripes follow the same rules and halve the run time.
 STRIPE_BYTES, INLINE_SHARD_BYTES, PART_BYTES = 64 * KIB, 2 * KIB, 20_000
 SMALL_BYTES, LARGE_BYTES = 2_000, STRIPE_BYTES + 30_000  # inline; two stripes in shard files
 KEY = "k"
@@ -26,17 +26,17 @@ Look = Callable[[CrashWorld, int], Awaitable[Hashable]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Story:
-    """One request. `act` is what a client asks of the coordinator; it may return the name of the state it promised."""
+    """One request. `act` sends it to the coordinator, and may return the name of the state that it guarantees."""
 
     name: str
     prepare: Step
     act: Step
     look: Look
-    states: Mapping[str, Hashable]  # what may be seen, by name; "old" and "new" may be the same
-    retry: Step | None = None  # what the client does where it got no answer
-    last: Step | None = None  # what must work in the end
-    has_upload: bool = False  # which has ended when the story has, one way or the other
-    options: Mapping[str, Any] = field(default_factory=dict)  # of the world
+    states: Mapping[str, Hashable]  # allowed states, oldest first; "old" and "new" may be equal
+    retry: Step | None = None  # run by the client if it got no response
+    last: Step | None = None  # must succeed at the end
+    has_upload: bool = False  # a multipart upload, which ends with the scenario
+    options: Mapping[str, Any] = field(default_factory=dict)  # arguments of the cluster
 
 
 def there(data: bytes | None, key: str = KEY) -> Step:
@@ -53,7 +53,7 @@ def etag_of(data: bytes) -> str:
 
 
 async def object_seen(world: CrashWorld, at: int, key: str = KEY) -> bytes | None:
-    """A key as a node shows it: GET and the listing, which must agree."""
+    """Returns a key's data as one node serves it, and checks that the listing agrees."""
 
     async def get() -> bytes | None:
         try:

@@ -1,4 +1,4 @@
-"""Each checker is red on a store that breaks its rule: a checker that was never red counts for nothing."""
+"""Negative controls for the crash checkers: each one fails when the product breaks its rule."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from tests.fakes.in_process_cluster import NodeProcess, content
 
 
 def moment(label: str, victim: Victim, name: str = "put-inline", nth: int = 0) -> Point:
-    """Right before the n-th event whose label begins so; what is unsynced is lost."""
+    """Returns the point just before the `nth` event whose label starts with `label`."""
     events = [e for e in events_of(STORIES[name], victim) if e.label.startswith(label)]
     event = events[nth]
     return Point(victim, event.kind, event.k, When.BEFORE, Unsynced.LOST, Back.LATE)
@@ -46,8 +46,7 @@ def complaint(story: Story, point: Point | None) -> str:
     return f"{type(caught.value).__name__}: {caught.value}"
 
 
-# ---- acknowledged means there --------------------------------------------------------------------------
-def test_without_sync_before_the_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_acknowledgement_before_sync(monkeypatch: pytest.MonkeyPatch) -> None:
     story, point = STORIES["overwrite-inline"], moment("FINISH to", Victim.ALL, "overwrite-inline")
     crash(story, point)
     commit = KeyOps.commit
@@ -55,9 +54,8 @@ def test_without_sync_before_the_answer(monkeypatch: pytest.MonkeyPatch) -> None
     assert "shows old, not one of ['new']: new was acknowledged" in complaint(story, point)
 
 
-# ---- once seen, for ever ---------------------------------------------------------------------------------
 def late_commits(world: CrashWorld, number: int) -> Callable[[], None]:
-    """Holds back the commits of a node on the wire; -> what lets them go."""
+    """Holds back a node's commits in the network. Returns a function that releases them."""
     deliver: Any = world.deliver
     held: list[tuple[Any, ...]] = []
 
@@ -80,9 +78,9 @@ def late_commits(world: CrashWorld, number: int) -> Callable[[], None]:
 
 
 async def _a_commit_is_on_its_way(world: CrashWorld) -> None:
-    """To all drives but those of its coordinator, which refused it; it travels for minutes.
+    """Leaves a commit in flight to all drives except those of its coordinator, which refused it.
 
-    Its epoch is above that of the write that comes next: same number, higher attempt.
+    Its epoch is above that of the next write: same number, higher attempt.
     """
     await world.bucket()
     await world.put("k", SMALL_OLD)
@@ -102,7 +100,7 @@ async def _put_then_it_arrives(world: CrashWorld) -> None:
     await asyncio.sleep(1.0)
 
 
-def test_without_the_base_check_at_the_drives(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_missing_base_check(monkeypatch: pytest.MonkeyPatch) -> None:
     story = Story(
         name="on-its-way",
         prepare=_a_commit_is_on_its_way,
@@ -123,7 +121,7 @@ def _accept_anything(
 
 
 async def _half_deleted(world: CrashWorld) -> None:
-    """Only node 4's drives have the tombstone, and nobody knows."""
+    """Leaves an in-doubt tombstone on the drives of node 4 only."""
     await world.bucket()
     await world.put("k", SMALL_OLD)
     late_commits(world, 4)
@@ -144,7 +142,7 @@ HALF_DELETED = Story(
 )
 
 
-def test_without_the_decided_check_of_readers(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_read_of_an_in_doubt_version(monkeypatch: pytest.MonkeyPatch) -> None:
     crash(HALF_DELETED, None)
 
     def believe(*arguments: Any, **options: Any) -> Verdict:
@@ -157,7 +155,7 @@ def test_without_the_decided_check_of_readers(monkeypatch: pytest.MonkeyPatch) -
     assert "shows old, not one of ['new']" in complaint(HALF_DELETED, None)
 
 
-def test_without_settlement(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_missing_resolution(monkeypatch: pytest.MonkeyPatch) -> None:
     async def refuse(*_: object) -> None:
         raise Undecided("nobody settles anything")
 
@@ -165,7 +163,7 @@ def test_without_settlement(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "nobody settles anything" in complaint(HALF_DELETED, None)
 
 
-def test_once_seen_and_then_gone() -> None:
+def test_detects_a_state_that_reverts() -> None:
     story = STORIES["put-inline"]
     seen = checkers.Seen(story, story.states.values(), "nobody knows")
     seen.add(None, "node 1")
@@ -181,8 +179,7 @@ def test_once_seen_and_then_gone() -> None:
         final.add(SMALL_NEW, "node 2")
 
 
-# ---- one truth ---------------------------------------------------------------------------------------------
-def test_a_listing_that_believes_what_is_undecided(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_listing_of_an_in_doubt_version(monkeypatch: pytest.MonkeyPatch) -> None:
     story, point = STORIES["put-inline"], moment("COMMIT to node3", Victim.COORDINATOR)
     crash(story, point)
 
@@ -193,9 +190,8 @@ def test_a_listing_that_believes_what_is_undecided(monkeypatch: pytest.MonkeyPat
     assert "disagree" in complaint(story, point)
 
 
-# ---- in time, and nothing held -----------------------------------------------------------------------------
 def acting(act: Callable[[CrashWorld], Awaitable[Any]], name: str = "put-inline") -> Story:
-    """A story with something else done after its request."""
+    """Returns a scenario that runs `act` after its request."""
     story = STORIES[name]
 
     async def both(world: CrashWorld) -> None:
@@ -205,12 +201,12 @@ def acting(act: Callable[[CrashWorld], Awaitable[Any]], name: str = "put-inline"
     return replace(story, act=both)
 
 
-def test_a_request_without_end() -> None:
+def test_detects_a_late_response() -> None:
     story = acting(lambda world: asyncio.sleep(100.0))
     assert "the request took 100" in complaint(story, None)
 
 
-def test_a_lock_that_nobody_releases() -> None:
+def test_detects_a_leaked_lock() -> None:
     async def lock(world: CrashWorld) -> None:
         service = world.node(COORDINATOR).engine.lock_service
         await world.on(
@@ -221,20 +217,19 @@ def test_a_lock_that_nobody_releases() -> None:
     assert "still locks ['object:bucket/other']" in complaint(acting(lock), None)
 
 
-def test_a_buffer_that_nobody_releases() -> None:
+def test_detects_a_leaked_buffer() -> None:
     async def keep(world: CrashWorld) -> None:
         assert world.node(3).arena.try_alloc(4096) is not None
 
     assert "bytes of buffers" in complaint(acting(keep), None)
 
 
-# ---- nothing left over -------------------------------------------------------------------------------------
-def test_staged_files_that_stay(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_leftover_staged_files(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Catalog, "drop_staged", lambda self, data_id: None)
     assert "staged file" in complaint(STORIES["put-large"], None)
 
 
-def test_half_written_files_that_stay(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_leftover_partial_files(monkeypatch: pytest.MonkeyPatch) -> None:
     story, point = STORIES["put-large"], moment("upload data to", Victim.COORDINATOR, "put-large")
     crash(story, point)
     monkeypatch.setattr(ShardReceiver, "abort", lambda self: None)
@@ -242,17 +237,17 @@ def test_half_written_files_that_stay(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "half-written file" in complaint(story, point)
 
 
-def test_flags_that_do_not_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_lost_commit_notifications(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(KeyOps, "decided", lambda self, op: (drive_ops.Done(), False))
     assert "repair does not end" in complaint(STORIES["put-inline"], None)
 
 
-def test_older_versions_that_stay(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_leftover_old_versions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reg, "decided", lambda register, epoch: (register, ()))
     assert "is held as" in complaint(STORIES["overwrite-inline"], None)
 
 
-def test_parts_that_stay(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_leftover_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     async def nothing(*_: object) -> bool:
         return True
 
@@ -260,7 +255,7 @@ def test_parts_that_stay(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "an upload that has ended left" in complaint(STORIES["complete"], None)
 
 
-def test_shards_that_stay_away(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_missing_shards(monkeypatch: pytest.MonkeyPatch) -> None:
     async def say_so(
         self: KeyRepairer, view: Any, key: bytes, missed: Any, **_: Any
     ) -> RepairResult:
@@ -270,7 +265,7 @@ def test_shards_that_stay_away(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "short of shards" in complaint(STORIES["repair"], None)
 
 
-def test_a_request_that_fails_for_another_node() -> None:
+def test_detects_failure_caused_by_another_node() -> None:
     async def fail(world: CrashWorld) -> None:
         raise OutcomeUnknown("and its own node was well")
 

@@ -1,4 +1,4 @@
-"""Stories of what the cluster keeps for itself: identities, repair, settlement, filling."""
+"""Crash scenarios for identity changes, repair, in-doubt resolution, tombstone collection and rebuild."""
 
 from __future__ import annotations
 
@@ -27,7 +27,6 @@ from tests.crash.story import (
 from tests.crash.world import COORDINATOR, OTHER, CrashWorld, settled
 
 
-# ---- identity --------------------------------------------------------------------------------------
 async def _users(world: CrashWorld) -> None:
     await world.on(
         1, lambda o, d: world.node(1).engine.identity.changes.create_user("first", deadline=d)
@@ -49,9 +48,8 @@ async def _users_seen(world: CrashWorld, at: int) -> Hashable:
     return seen
 
 
-# ---- repair, settlement, filling -------------------------------------------------------------------
 def _key_repaired_by(world: CrashWorld, number: int) -> str:
-    """A key whose first repairer is this node."""
+    """Returns a key for which this node is the first repairer."""
     for count in range(1000):
         key = f"key{count}"
         encoded = records.catalog_key("bucket", key)
@@ -61,7 +59,7 @@ def _key_repaired_by(world: CrashWorld, number: int) -> str:
 
 
 async def _lose_a_shard(world: CrashWorld) -> None:
-    """A shard file of the other node is gone, and a reader has seen it."""
+    """Deletes a shard file of the other node and queues its repair."""
     await world.bucket()
     key = world.notes["key"] = _key_repaired_by(world, COORDINATOR)
     await world.put(key, LARGE_OLD, at=4)
@@ -99,7 +97,7 @@ async def _repaired_seen(world: CrashWorld, at: int) -> Hashable:
 
 
 def _half_written(data: bytes, reached: int, nodes: tuple[int, ...]) -> Step:
-    """A write whose coordinator learned nothing reached so many drives of these nodes, and nobody has settled it."""
+    """Returns a step that leaves an in-doubt write on `reached` drives of these nodes."""
 
     async def prepare(world: CrashWorld) -> None:
         await there(SMALL_OLD)(world)
@@ -125,13 +123,13 @@ def _half_written(data: bytes, reached: int, nodes: tuple[int, ...]) -> Step:
 
 
 async def _read(world: CrashWorld) -> str:
-    """The reader's answer is a promise: what it saw stays."""
+    """Returns the name of the state that a read sees, which must then persist."""
     seen = await settled(lambda: world.get(KEY, at=COORDINATOR))
     return "old" if seen == SMALL_OLD else "new"
 
 
 async def _settle(world: CrashWorld) -> str:
-    """The job at a node that holds the write, until it is this node's turn and done."""
+    """Runs the coordinator's resolver job until its drives have no in-doubt writes."""
     node = world.node(COORDINATOR)
     for _ in range(30):
         await world.on(COORDINATOR, lambda o, d: node.engine.resolver.round())
@@ -158,7 +156,7 @@ async def _replace_a_drive(world: CrashWorld) -> None:
 
 async def _fill(world: CrashWorld) -> None:
     node = world.node(COORDINATOR)
-    for _ in range(15):  # a turn that fails is followed by another one
+    for _ in range(15):  # a failed run is retried
         await world.on(COORDINATOR, lambda o, d: node.engine.rebuilder.run_once())
         if not node.drives[1].catalog.rebuilding:
             return
@@ -175,7 +173,7 @@ _FILLED = (*FILLED_KEYS.values(), None)
 
 
 async def _delete_and_wait(world: CrashWorld) -> None:
-    """A tombstone that the coordinator has found on every drive, and that is ripe to go."""
+    """Prepares a tombstone that the coordinator has found on every drive and may now collect."""
     await world.bucket()
     key = world.notes["key"] = _key_repaired_by(world, COORDINATOR)
     await world.put(key, SMALL_OLD, at=4)
@@ -186,22 +184,20 @@ async def _delete_and_wait(world: CrashWorld) -> None:
 
 
 async def _collect(world: CrashWorld, at: int = COORDINATOR) -> None:
-    with contextlib.suppress(Unavailable):  # a job: the next turn goes on from there
+    with contextlib.suppress(Unavailable):  # the job's next run resumes
         await world.on(at, lambda o, d: world.node(at).engine.collector.run_once())
 
 
 async def _collected(world: CrashWorld) -> None:
-    """In the end no drive has it, and the key can be written as if it had never been."""
+    """Checks that the tombstone finally leaves every drive and that the key can be written again."""
     row = rows.REGISTER + records.catalog_key("bucket", world.notes["key"])
 
     def held() -> bool:
         return any(disk.engine.get(row) for disks in world.disks.values() for disk in disks)
 
-    if (
-        held()
-    ):  # some drives have let it go, and the node whose turn it was does not see it any more
+    if held():  # some drives have collected it, so the responsible node no longer sees it
         await asyncio.sleep(COLLECT_STRAY_S)
-    for _ in range(10):  # a turn looks at one drive of its node
+    for _ in range(10):  # each run scans one drive of its node
         if not held():
             break
         for number in world.lit():
@@ -212,7 +208,6 @@ async def _collected(world: CrashWorld) -> None:
     assert await object_seen(world, 3, world.notes["key"]) == SMALL_NEW
 
 
-# ---- all of them -----------------------------------------------------------------------------------
 UPKEEP_STORIES = [
     Story(
         name="identity",

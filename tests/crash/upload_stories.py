@@ -1,4 +1,4 @@
-"""Stories of multipart uploads."""
+"""Crash scenarios for multipart uploads."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ async def _abort(world: CrashWorld, at: int = COORDINATOR) -> None:
 
 
 async def _parts_seen(world: CrashWorld, at: int) -> Hashable:
-    """The numbers and sizes of the parts, None when there is no such upload."""
+    """Returns the numbers and sizes of the parts, or None if the upload does not exist."""
 
     async def parts() -> Hashable:
         try:
@@ -83,17 +83,17 @@ async def _parts_seen(world: CrashWorld, at: int) -> Hashable:
 
 
 async def _upload_works(world: CrashWorld) -> None:
-    """The client sends the part again where it is not there, and completes."""
+    """Sends the second part again if it is missing, and completes the upload."""
     if len(await _parts_seen(world, 1) or ()) < 2:  # type: ignore[arg-type]
         await settled(lambda: _upload_part(world, 2, at=3))
     world.notes.setdefault("etag2", etag_of(PIECES[1]))
     await _complete_again(world)
     assert await object_seen(world, 1) == b"".join(PIECES)
-    await asyncio.sleep(1.0)  # the parts are cleared away behind the answer
+    await asyncio.sleep(1.0)  # the parts are cleaned up after the response
 
 
 async def _give_up(world: CrashWorld) -> None:
-    """A client that got no answer and sees the old object aborts; who sees the new one has nothing to do."""
+    """Aborts the upload if the old object is still visible."""
     if await object_seen(world, 1) == SMALL_OLD:
         await _abort_again(world)
 

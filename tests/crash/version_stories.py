@@ -1,4 +1,4 @@
-"""Stories of a bucket that keeps versions: an overwrite, a delete and the end of one version lose no other."""
+"""Crash scenarios for versioned buckets: no overwrite or delete may lose another version."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ async def _read(world: CrashWorld, at: int, version: str) -> bytes:
 
 
 async def versions_seen(world: CrashWorld, at: int) -> Hashable:
-    """(what a plain GET shows, every version's bytes from the newest on, None for a marker)."""
+    """Returns the result of a plain GET, then each version's data, newest first (None for a delete marker)."""
     page = await settled(
         lambda: world.on(at, lambda o, d: o.list_versions("bucket", prefix=KEY, deadline=d))
     )

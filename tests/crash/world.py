@@ -1,4 +1,4 @@
-"""The cluster of the fakes, with numbered events, and power that goes at one of them."""
+"""An in-process cluster that numbers its events and can cut the power at any of them."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from tests.crash.drive import CrashDrive
 from tests.crash.points import Event, Kind, Point, Unsynced, Victim, When
 from tests.fakes.in_process_cluster import REQUEST_TIMEOUT_S, FakeNode, InProcessCluster
 
-COORDINATOR, OTHER = 2, 1  # the other one is the first that a reader at the coordinator asks
-_KEKS = Keks(own=(b"k" * 32,))  # deriving real ones takes a fifth of a second each
+COORDINATOR, OTHER = 2, 1  # a read at the coordinator queries OTHER first
+_KEKS = Keks(own=(b"k" * 32,))  # deriving real keys takes 0.2 s each
 
 
 class Meter:
-    """Numbers what happens at one node while it counts; cuts the power at its point."""
+    """Numbers the events of one node, and cuts the power at its crash point."""
 
     def __init__(self, world: CrashWorld, number: int, point: Point | None = None) -> None:
         self._world = world
@@ -40,7 +40,7 @@ class Meter:
         self.on_cut: Callable[[], None] = lambda: None
 
     def before(self, kind: Kind, label: str, tells: bool) -> bool:
-        """False when the power has gone, and it does not happen."""
+        """Records an event. Returns False if the power was cut, so the event must not happen."""
         if not self.counting or self.cut:
             return True
         if self._armed:
@@ -56,7 +56,7 @@ class Meter:
             self._cut()
 
     def after_message(self) -> None:
-        """It leaves or is taken in by the code that runs now: the power goes as soon as that waits or goes on."""
+        """Cuts the power as soon as the code that handles the message yields or causes another event."""
         if self.counting and not self.cut and self._is(Kind.MESSAGE, When.AFTER):
             self._armed = True
             asyncio.get_running_loop().call_soon(self._cut)
@@ -80,7 +80,7 @@ class Meter:
 
 
 class _DriveWatch:
-    """node.drives's view of a meter: tests.crash.drive.Watch for one drive."""
+    """Implements `tests.crash.drive.Watch` by forwarding a drive's operations to its node's counters."""
 
     def __init__(self, world: CrashWorld, node: FakeNode, index: int) -> None:
         self._world, self._node, self._index = world, node, index
@@ -100,7 +100,7 @@ class _DriveWatch:
 
 
 class CrashNode(FakeNode):
-    """A node with identities, where the story wants them."""
+    """A node with observed drives and, if the scenario needs it, an identity service."""
 
     def start(self) -> None:
         super().start()
@@ -157,7 +157,7 @@ class CrashWorld(InProcessCluster):
         super().__init__(**options)
         self.with_identity = with_identity
         self.meters: list[Meter] = []
-        self.notes: dict[str, Any] = {}  # what a story wants to remember
+        self.notes: dict[str, Any] = {}  # state shared by the steps of a scenario
         self.trace: Callable[[str], None] = lambda line: None
         self._fate = (Unsynced.LOST, random.Random(0))
         self.on_send = self._sent
@@ -166,7 +166,6 @@ class CrashWorld(InProcessCluster):
     def fate_of(self) -> tuple[Unsynced, random.Random]:
         return self._fate
 
-    # ---- events ------------------------------------------------------------------------------------
     def _sent(self, sender: str, target: str, what: str) -> None:
         if sender == target:
             return
@@ -185,7 +184,6 @@ class CrashWorld(InProcessCluster):
     def crash_drives(self, number: int) -> list[CrashDrive]:
         return self.node(number).drives  # type: ignore[return-value]
 
-    # ---- power -------------------------------------------------------------------------------------
     def cut_power(self, number: int, point: Point) -> None:
         self._fate = (point.unsynced, random.Random(zlib.crc32(str(point).encode())))
         victims = range(1, len(self.names) + 1) if point.victim is Victim.ALL else (number,)
@@ -201,15 +199,14 @@ class CrashWorld(InProcessCluster):
         return [n for n in range(1, len(self.names) + 1) if self.node(n).process.alive]
 
     async def all_on(self) -> None:
-        """Lock servers recover together, so all are switched on before the first is waited for."""
+        """Starts all offline nodes concurrently, because lock servers recover together."""
         dark = self.dark()
         if dark:
             self.trace(f"power is back: {', '.join(self.names[n - 1] for n in dark)}")
             await asyncio.gather(*(self.power_on(number) for number in dark))
 
-    # ---- repair ------------------------------------------------------------------------------------
     async def mend(self, rounds: int = 60) -> None:
-        """Repair on every node until no queue has anything; AssertionError with what is left."""
+        """Runs resolution, repair and rebuild on every node until no work is left."""
         for _ in range(rounds):
             for node in self.up():
                 await self.spawn(node.process, node.engine.resolver.round())
@@ -228,7 +225,7 @@ class CrashWorld(InProcessCluster):
         raise AssertionError(f"repair does not end: {self.pending()}, {errors}")
 
     async def sweep_uploads(self) -> None:
-        """Twice, as it works in pages; on every node, of which one has to do it."""
+        """Runs the upload sweep on every node, twice because it works in pages."""
         for node in self.up() * 2:
             deadline = self.clock.monotonic() + REQUEST_TIMEOUT_S
             await self.spawn(node.process, node.engine.upload_sweep.round(deadline=deadline))
@@ -238,7 +235,7 @@ class CrashWorld(InProcessCluster):
         return any(drive.catalog.rebuilding for node in self.up() for drive in node.drives)
 
     def age(self) -> None:
-        """What is kept for a time only is due now."""
+        """Expires everything that drives keep only temporarily."""
         later = self.clock.now() + DRIVE_STAGED_KEEP_S + 1.0
         for number in self.lit():
             for drive in self.crash_drives(number):
@@ -246,7 +243,7 @@ class CrashWorld(InProcessCluster):
 
 
 async def settled(work: Callable[[], Any], *, bound_s: float = 40.0) -> Any:
-    """What `work` answers; 503 is asked again, as a client does, for a while."""
+    """Returns the result of `work`, retrying after 503 as a client does."""
     loop = asyncio.get_running_loop()
     until = loop.time() + bound_s
     while True:

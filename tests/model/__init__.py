@@ -1,1 +1,1 @@
-"""An explicit-state model of the commit protocol, and the runs that check it."""
+"""Explicit-state models of the commit protocol, key relocation and the rollback check, and their tests."""

@@ -1,15 +1,14 @@
-"""Explicit-state model of one key whose home moves from one erasure set to another (built by node/objects).
+"""Explicit-state model of one key that is relocated between erasure sets (implemented in node/objects).
 
-usage:  python -m tests.model.move_model            all runs, prints a table, exit 1 if anything is not as expected
+`python -m tests.model.move_model` runs all searches and exits with 1 on an unexpected result.
 
-What commit_model checks is taken for granted here: each set's register is one atomic object with a `top` and a
-version, a commit is accepted if the top is not above its base, a fence raises the top, and every read of R drives
-meets every fence of n - R + 1. The question is whether two such registers together are still one.
+The model assumes what commit_model checks: each set's register is one atomic object with a `top` and a version, a
+commit is accepted if the top is not above its base, a fence raises the top, and every read sees every fence. It
+checks with an exact linearizability monitor that two such registers behave as one.
 
-The cluster's revision goes 0 (home A) -> 1 (home B, former home A) -> 2 (home B). An operation keeps the revision
-that its node knew when it began; nodes hear of a new one at any time. Epochs carry the revision in their high part:
-`HORIZON` freezes the former home, everything in the new home lies above `BEGINNING`. Any operation may stop for
-ever at any step. The monitor is an exact linearizability check, unknown to epochs.
+The topology revision is 0 (owner A), then 1 (owner B, previous owner A), then 2 (owner B). An operation keeps the
+revision that its node knew at its start, and may stop forever at any step. Epochs carry the revision in their high
+part: `HORIZON` freezes the previous set, and all epochs of the new set are above `BEGINNING`.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from collections import deque
 from dataclasses import dataclass, replace
 
 HORIZON, BEGINNING = 100, 150
-ABSENT, TOMBSTONE = 0, -1  # of a register; to clients both are 0
+ABSENT, TOMBSTONE = 0, -1  # register values; clients see both as 0
 
 RULES = {
     "freeze": "a write that finds nothing at home fences the former home before it goes on",
@@ -43,14 +42,14 @@ class Register:
 
 @dataclass(frozen=True)
 class Op:
-    """One operation: `step` counts its accesses; `seen` is what it remembers between them."""
+    """One operation. `step` counts its accesses, and `seen` is its state between them."""
 
     kind: str
     value: int = 0
     revision: int = -1  # -1: not begun
     step: int = 0
     seen: tuple[int, ...] = ()
-    result: int | None = None  # answered
+    result: int | None = None  # None until acknowledged
 
 
 @dataclass(frozen=True)
@@ -75,7 +74,7 @@ def fence(register: Register, epoch: int) -> Register:
 
 
 def effect(op: Op, value: int) -> tuple[int, int]:
-    """The abstract object: -> (new value, result)."""
+    """Returns the new value and the result of an operation on the abstract object."""
     if op.kind == "put":
         return op.value, 1
     if op.kind == "create":
@@ -86,7 +85,7 @@ def effect(op: Op, value: int) -> tuple[int, int]:
 
 
 def linearized(state: State) -> State:
-    """All ways in which pending operations may have taken effect by now."""
+    """Adds every way in which pending operations may have taken effect by now."""
     found = set(state.spec)
     queue = list(found)
     while queue:
@@ -115,7 +114,6 @@ class Model:
     def on(self, rule: str) -> bool:
         return rule != self.without
 
-    # ---- steps: each yields (what happened, next state) ------------------------------------------
     def successors(self, state: State):
         if state.revision == 0:
             yield "change begins", replace(state, revision=1)
@@ -160,7 +158,7 @@ class Model:
         if op.kind == "mover":
             yield from self._mover(state, index, op)
         elif op.kind == "sweep":
-            # the collector lets a tombstone at home go
+            # collects a tombstone in the owning set
             if state.home.value == TOMBSTONE and (
                 not self.on("keep_tombstones") or state.revision == 2
             ):
@@ -175,7 +173,7 @@ class Model:
         return self.on("see_newer") and op.revision == 0 and register.top >= HORIZON
 
     def _single(self, state: State, index: int, op: Op, name: str):
-        """One home: read (settled), then commit on the top that was read."""
+        """Steps outside a relocation: read the resolved version, then commit on the top that was read."""
         register: Register = getattr(state, name)
         if op.step == 0:
             if self._newer(op, register):
@@ -206,9 +204,9 @@ class Model:
             yield self._answer(state, index, 1, **{name: written})
 
     def _moving(self, state: State, index: int, op: Op):
-        """Two homes."""
+        """Steps during a relocation, which involve both sets."""
         home, former = state.home, state.former
-        if op.step == 0:  # at home
+        if op.step == 0:  # in the owning set
             if home.value != ABSENT:
                 value = max(home.value, 0)
                 if op.kind == "get":
@@ -225,7 +223,7 @@ class Model:
                 f"{op.kind}{index} finds nothing at home",
                 self._with(state, index, replace(op, step=1, seen=(home.top, *op.seen[1:]))),
             )
-        elif op.step == 1:  # in the former home
+        elif op.step == 1:  # in the previous set
             value = max(former.value, 0)
             if op.kind == "get" or (op.kind == "delete" and not value):
                 if value or op.seen[1:] == (1,) or not self.on("look_again"):
@@ -263,7 +261,7 @@ class Model:
         return BEGINNING if self.on("above_copies") else HORIZON
 
     def _fence_home(self, state: State, index: int, op: Op, then: int):
-        """Nothing was there when it looked; it goes on only if nothing is there now, or can come below its base."""
+        """Fences the owning set up to the base, and continues only if that set is still empty."""
         home = fence(state.home, op.seen[-1])
         found = home.value != ABSENT and not self._ignored(op, home)
         after = replace(op, step=0, seen=()) if found else replace(op, step=then)
@@ -301,9 +299,8 @@ class Model:
             written = commit(former, op.seen[1], TOMBSTONE)
             yield self._answer(state, index, 0, former=written or former)
 
-    # ---- the search --------------------------------------------------------------------------------
     def search(self, limit: int) -> tuple[int, list[str] | None]:
-        """-> (states, the shortest story that no order of the operations explains)."""
+        """Returns the number of states and the shortest trace that is not linearizable, if any."""
         first = linearized(self.start)
         before: dict[State, tuple[State, str] | None] = {first: None}
         queue = deque([first])
@@ -332,13 +329,13 @@ class Model:
         return replace(state, spec=kept)
 
     def _disagrees(self, state: State) -> bool:
-        """A listing merges both sets and believes the highest epoch: it must show what a read shows."""
+        """Returns whether a listing, which merges both sets by highest epoch, differs from a read."""
         if state.revision != 1 or any(op.result is None and op.revision >= 0 for op in state.ops):
             return False
         home, former = state.home, state.former
         read = max(home.value if home.value != ABSENT else former.value, 0)
         if home.epoch == former.epoch and home.epoch:
-            return True  # chance decides
+            return True  # a tie has no defined winner
         newest = home if home.epoch > former.epoch else former
         return max(newest.value, 0) != read
 
@@ -380,7 +377,7 @@ SHOWN_BY = {
 
 
 def check(without: str = "", limit: int = 200_000) -> tuple[int, str, list[str] | None]:
-    """-> (states, the run that failed or "", its story)."""
+    """Returns the number of states, the name of the failed run or "", and its trace."""
     states = 0
     shown = SHOWN_BY.get(without, "put, get, mover") if without else ""
     for name, (ops, start) in RUNS.items():

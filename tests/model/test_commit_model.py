@@ -1,4 +1,4 @@
-"""The model's own runs: the rules as built hold, and each rule that is taken away is missed."""
+"""Checks that the commit protocol is safe in the model, and unsafe without any one of its rules."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from tests.model.commit_model import FIXED, Model, job, main, suite
 
 QUICK_STATES = 3_000
-# Found only after more states than a quick run has time for; the full run has them.
+# These counterexamples need more states than a quick run allows, so only the full run finds them.
 SLOW = {
     "AS WRITTEN: 2 if-match both acknowledged",
     "conditional with a higher base, no fence",
@@ -36,7 +36,7 @@ def test_without_the_rule_a_counterexample_is_found(name: str, kw: dict, limit: 
     assert len(trace) >= 3
 
 
-# A settler completes a write whose own commits are late, another write replaces it, and they come.
+# A resolver completes a write whose own commits are delayed, another write replaces it, and the commits arrive.
 TAKEN_TWICE = (
     "guess0 commits 33 base 16",
     "commit guess0 33 base 16 yes",
@@ -56,7 +56,7 @@ TAKEN_TWICE = (
 
 
 @pytest.mark.parametrize("taken_once", [0, 1])
-def test_a_commit_that_comes_again_is_no_proof_that_the_write_is_dead(taken_once: int) -> None:
+def test_duplicate_commit_does_not_prove_the_write_aborted(taken_once: int) -> None:
     rules = dict(FIXED, taken_once=taken_once)
     ops = ("guess", "settle", "guess")
     model = Model(n=3, k=1, w=2, ops=ops, rules=rules, attempts=2, blinks=0, copies=1)
@@ -68,8 +68,8 @@ def test_a_commit_that_comes_again_is_no_proof_that_the_write_is_dead(taken_once
 
 
 @pytest.mark.parametrize("says_so", [0, 1])
-def test_a_drive_that_forgot_what_it_took_proves_nothing(says_so: int) -> None:
-    """The same story, with a drive that was opened anew before the late commit came."""
+def test_refusal_by_a_restarted_drive_is_no_proof(says_so: int) -> None:
+    """Follows the same trace with a drive that restarted before the delayed commit arrived."""
     rules = dict(FIXED, forgot_says_so=says_so)
     ops = ("guess", "settle", "guess")
     model = Model(n=3, k=1, w=2, ops=ops, rules=rules, attempts=2, blinks=0, copies=1, forgets=1)

@@ -1,4 +1,4 @@
-"""The rules by which keys change their home hold, and each rule that is taken away is missed."""
+"""Checks that key relocation is linearizable in the model, and is not without any one of its rules."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ import pytest
 
 from tests.model.move_model import RULES, check
 
-# States until the counterexample of each, with room; the whole search has some 100,000.
+# Enough states for every counterexample. The complete search has about 100,000.
 FOUND_WITHIN = 40_000
 
 
-def test_two_homes_are_one_object() -> None:
+def test_relocation_is_linearizable() -> None:
     states, run, story = check(limit=1_500)
     assert story is None, "\n".join([run, *(story or ())])
     assert states > 5_000
@@ -24,6 +24,6 @@ def test_without_the_rule_a_counterexample_is_found(rule: str) -> None:
 
 @pytest.mark.full
 @pytest.mark.timeout(900)
-def test_two_homes_are_one_object_whole() -> None:
+def test_relocation_is_linearizable_in_the_complete_search() -> None:
     _, run, story = check()
     assert story is None, "\n".join([run, *(story or ())])

@@ -1,4 +1,4 @@
-"""A drive that has forgotten is noticed before it is asked; each rule that is taken away is missed."""
+"""Checks that a rolled-back drive is detected before it serves, and is not without any one of the rules."""
 
 from __future__ import annotations
 

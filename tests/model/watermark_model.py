@@ -1,14 +1,12 @@
-"""Explicit-state model of how a cluster notices a drive that has forgotten (built by node/cluster/rollback_check.py).
+"""Explicit-state model of the detection of a rolled-back drive (implemented in node/cluster/rollback_check.py).
 
-usage:  python -m tests.model.watermark_model     explores all states, with each rule and without; exit 1 on a surprise
+`python -m tests.model.watermark_model` explores all states with and without each rule.
 
-A drive numbers its writes. Every node remembers the highest number that the drive acknowledged, in memory, and now and
-then on drives of its own. Only the drive of node 0 is looked at. A power-off takes a node's memory; node 0's drive may
-come back as an older copy of itself, with what it remembered then. What must hold:
-
-  * no node opens its drives beside a drive that has forgotten and is open, if it remembers more than that drive knows;
-  * once all have spoken with all, a drive that has forgotten is not open while one of them remembers more;
-  * a drive that has lost nothing is never fenced.
+The drive of node 0 numbers its writes. Every node keeps the highest acknowledged number in memory and sometimes
+stores it. A power-off clears a node's memory, and node 0's drive may return as an older copy. Invariants:
+- No node opens its drives while it has a higher watermark than a rolled-back drive that is open.
+- After all nodes have exchanged watermarks, a rolled-back drive is not open if one of them has a higher one.
+- A drive that lost nothing is never fenced.
 """
 
 from __future__ import annotations
@@ -28,11 +26,11 @@ RULES = {
 
 
 class Surprise(Exception):
-    """What must not be."""
+    """An invariant does not hold."""
 
 
 class Drive(NamedTuple):
-    """Of node 0. `most`: the highest number that it ever acknowledged, whatever it knows of it."""
+    """The drive of node 0. `most` is the highest number that it ever acknowledged, even if since rolled back."""
 
     number: int = 0
     opened: int = 0
@@ -46,7 +44,7 @@ class Node(NamedTuple):
     open: bool = True
     memory: int = 0
     stored: int = 0
-    heard: frozenset[int] = frozenset()  # since it was started
+    heard: frozenset[int] = frozenset()  # peers that responded since its start
 
 
 @dataclass(frozen=True)
@@ -62,7 +60,7 @@ class Model:
         return Drive(), (Node(heard=everyone),) * self.nodes, self.copies, self.power_offs
 
     def following(self, state):
-        """(label, next state) of every step."""
+        """Yields (label, next state) for every step."""
         drive, nodes, copies, power_offs = state
 
         def put(i, node, drive=drive):
@@ -109,7 +107,7 @@ class Model:
             yield "0 off, an older copy", (older, tuple(left), copies - 1, power_offs - 1)
 
     def _exchange(self, state, i, k):
-        """i asks k."""
+        """Returns the state after node i has queried node k."""
         drive, nodes, copies, power_offs = state
         memory = max(nodes[i].memory, nodes[k].memory)
         after = list(nodes)
@@ -119,7 +117,7 @@ class Model:
         own = after[0]
         if own.on and (not own.open or "heard_later" in self.rules):
             knows = drive.opened if "own_opening" in self.rules else drive.number
-            # What it acknowledged since is above what it knew.
+            # Writes acknowledged since the opening are above the number that it had then.
             if own.memory > max(knows, drive.number if not drive.forgot else 0):
                 drive = drive._replace(fenced=True)
                 after[0] = own._replace(open=False)
@@ -157,7 +155,7 @@ class Model:
 
 
 def explore(model, most=600_000):
-    """-> (states, whether these are all, the surprise or "", the steps that lead there)."""
+    """Returns the number of states, whether the search was complete, the violation or "", and its trace."""
     first = model.start()
     seen = {first: None}
     todo = [first]

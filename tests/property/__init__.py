@@ -1,0 +1,1 @@
+"""Property tests that compare the product with oracles and models on generated input."""

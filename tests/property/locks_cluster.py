@@ -1,7 +1,6 @@
-"""Several lock tables and many requesters on one virtual clock, with a network that delays, loses and
-repeats messages, servers that restart, and clocks that run at different rates. All by one seed.
+"""A seeded simulation of lock servers and clients, with an unreliable network, restarts and clock drift.
 
-The requesters use Round and LeaseKeeper as they are. The checker looks at what each of them believes.
+The clients use the product's `Round` and `LeaseKeeper`. The checker compares the locks that they believe they hold.
 """
 
 from __future__ import annotations
@@ -56,7 +55,7 @@ class Server:
 
 
 class Client:
-    """Takes random resources again and again, holds them for a while, and gives them back."""
+    """Repeatedly acquires random resources, holds them for a while and releases them."""
 
     def __init__(self, cluster: Cluster, name: str) -> None:
         self.name = name
@@ -192,8 +191,6 @@ class Cluster:
             self.after(self.rng.uniform(0.0, 1.0), client.start)
         self._plan_restart()
 
-    # ---- time ----
-
     def after(self, seconds: float, what: Callable[[], None]) -> None:
         self._count += 1
         heapq.heappush(self._events, (self.now_s + seconds, self._count, what))
@@ -204,8 +201,6 @@ class Cluster:
             what()
             self.check()
         self.now_s = until_s
-
-    # ---- network ----
 
     def send(self, name: str, message: Request, then: Callable[[Reply], None]) -> None:
         for _ in range(self._copies()):
@@ -230,8 +225,6 @@ class Cluster:
         server = self.servers[name]
         server.front.handle(message, answer, server.clock(self.now_s))
         server.front.tick(server.clock(self.now_s))
-
-    # ---- servers ----
 
     def _boot(self, server: Server) -> None:
         peers = [name for name in self.names if name != server.name]
@@ -274,10 +267,8 @@ class Cluster:
         if table.recovering and server.front.table is table:
             self.after(0.5, lambda: self._learn(server, table))
 
-    # ---- what must hold ----
-
     def check(self) -> None:
-        """No two believe at once in locks that exclude each other."""
+        """Checks that no two clients believe they hold conflicting locks."""
         writers: dict[str, str] = {}
         readers: dict[str, str] = {}
         for client in self.clients:
@@ -294,5 +285,5 @@ class Cluster:
                 (writers if client.mode is LockMode.WRITE else readers)[resource] = client.name
 
     def calm(self) -> None:
-        """Faults end."""
+        """Stops injecting faults."""
         self.faults = Faults(loss=0.0, repeat=0.0, late=0.0, restart_every_s=0.0)

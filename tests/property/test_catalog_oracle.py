@@ -1,4 +1,4 @@
-"""A drive's catalog against the pure register, over random messages, reopenings and power-offs."""
+"""Compares a drive's catalog with the pure register under random operations, restarts and power-offs."""
 
 from __future__ import annotations
 
@@ -55,14 +55,14 @@ def record(of: bytes, base: bytes, *, tombstone: bool, shard: bytes) -> bytes:
 
 
 class Oracle:
-    """The same messages on the pure registers, nothing else."""
+    """Applies the same operations to pure registers."""
 
     def __init__(self) -> None:
         self.keys: dict[bytes, Register] = {}
         self.floor = ep.ZERO
         self.let_go: set[bytes] = (
             set()
-        )  # accepted once, and not held any more; known until the process ends
+        )  # accepted and since superseded; remembered until the process ends
 
     def copy(self) -> Oracle:
         other = Oracle()
@@ -125,7 +125,7 @@ def messages(draw: st.DrawFn) -> drive_ops.DriveOp:
     key = draw(st.sampled_from(KEYS))
     of = draw(st.sampled_from(EPOCHS))
     kind = draw(st.integers(0, 11))
-    # An epoch is one attempt's: its base and its bytes are the same in every message.
+    # An epoch belongs to one attempt, so its base and data are the same in every message.
     base = epoch(ep.number(of) - 1, 1 + ep.number(of) % 2) if ep.number(of) > 1 else ep.ZERO
     tombstone = of[-1] == 2 and ep.number(of) % 2 == 0
     shard = b"" if tombstone else (LARGE if ep.number(of) % 3 == 0 else SMALL)
@@ -143,7 +143,7 @@ def messages(draw: st.DrawFn) -> drive_ops.DriveOp:
 
 
 class Drive:
-    """One catalog in a directory, with a power switch."""
+    """A catalog in a directory, with a simulated power-off."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -174,7 +174,7 @@ class Drive:
         self.synced = self.log_sizes()
 
     def power_off(self, torn: float) -> None:
-        """The log keeps what was synced, and of the rest a share, cut anywhere."""
+        """Truncates the log to its synced part plus the fraction `torn` of the rest."""
         copy = self.path.with_name(self.path.name + "-after")
         shutil.copytree(self.path, copy)
         self.engine.close()
@@ -202,7 +202,7 @@ def states(one: Drive) -> dict[bytes, drive_ops.Reply]:
 
 
 def buried(one: Drive) -> int:
-    """Keys of which a tombstone is held."""
+    """Returns the number of keys that have a tombstone."""
     held = [one.catalog.load(key).entries for key in KEYS]
     return sum(any(rec.is_tombstone(e.payload.record) for e in entries) for entries in held)
 
@@ -230,7 +230,9 @@ def step(one: Drive, oracle: Oracle, op: drive_ops.DriveOp) -> None:
 
 @QUIET
 @given(batches, st.sets(st.integers(0, 13)))
-def test_it_is_the_register(script: list[list[drive_ops.DriveOp]], reopen: set[int]) -> None:
+def test_catalog_behaves_like_the_pure_register(
+    script: list[list[drive_ops.DriveOp]], reopen: set[int]
+) -> None:
     oracle = Oracle()
     with drive() as one:
         for index, batch in enumerate(script):
@@ -247,7 +249,7 @@ def test_it_is_the_register(script: list[list[drive_ops.DriveOp]], reopen: set[i
 
 
 def _twice_around_a_collection() -> list[list[drive_ops.DriveOp]]:
-    """A delete comes again after its tombstone has gone: yes, and the highest epoch is the floor that it left."""
+    """Repeats a delete after its tombstone was collected. It is accepted, and the highest epoch is the floor."""
     key, of = KEYS[0], epoch(2, 2)
     commit = drive_ops.Commit(key, record(of, epoch(1, 1), tombstone=True, shard=b""))
     return [[commit, drive_ops.Decided(key, of), drive_ops.Collect(key, of), commit]]
@@ -280,11 +282,10 @@ def test_power_off_leaves_a_prefix_with_all_that_was_synced(
 
 @QUIET
 @given(batches)
-def test_an_answer_waits_exactly_while_what_it_names_could_be_forgotten(
+def test_response_waits_only_for_unsynced_state(
     script: list[list[drive_ops.DriveOp]],
 ) -> None:
-    """After a batch of which nothing was synced: a key's answer goes at once only if a power-off keeps its
-    epochs and top (flags may go)."""
+    """A response is immediate only if a power-off would keep the key's epochs and top. Flags may be lost."""
     oracle = Oracle()
     with drive() as one:
         one.flush()
@@ -307,12 +308,11 @@ def test_an_answer_waits_exactly_while_what_it_names_could_be_forgotten(
                 assert not one.keys.read(drive_ops.Read(key))[1]
 
 
-# ---- records that share their data -------------------------------------------------------------------------
 FILES = [bytes((n,)) * 16 for n in (1, 2)]
 
 
 def _described(of: bytes, base: bytes, data_id: bytes) -> bytes:
-    """A version, or new metadata of one: a record of its own that names the same file."""
+    """Returns a record that references the file `data_id`."""
     part = rec.Part(1, 3, data_id, 1 << 20)
     made = rec.Record(
         epoch=of, base=base, kind=rec.Kind.OBJECT, mtime_ns=1, inline=False, size=3, parts=(part,)
@@ -330,8 +330,8 @@ def _described(of: bytes, base: bytes, data_id: bytes) -> bytes:
         max_size=60,
     )
 )
-def test_a_file_lives_as_long_as_any_record_names_it(steps: list[tuple[str, bytes]]) -> None:
-    """As the model has it (`cmeta`): what ends one record never takes the data of another one."""
+def test_file_is_kept_while_a_record_references_it(steps: list[tuple[str, bytes]]) -> None:
+    """As in the model (`cmeta`), removing one record never deletes the data of another."""
     key = KEYS[0]
     with drive() as one:
         for what, of in steps:

@@ -1,4 +1,4 @@
-"""Listings of a drive's catalog against a model that sorts a dictionary."""
+"""Compares the listings of a drive's catalog with a sorted dictionary."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ contents = st.dictionaries(
 
 
 class Listing:
-    """One catalog for all examples: each example has a bucket of its own between two neighbours."""
+    """A catalog shared by all examples. Each example gets its own bucket between two neighbours."""
 
     def __init__(self, root: Path) -> None:
         self.engine = Engine(str(root / "catalog"))
@@ -64,7 +64,7 @@ class Listing:
             self.keys.decided(drive_ops.Decided(name, epoch))
 
     def pages(self, op: drive_ops.Scan) -> list[drive_ops.Listed]:
-        """All pages, each taken up after the last entry of the one before."""
+        """Returns the entries of all pages."""
         found: list[drive_ops.Listed] = []
         after = op.after
         while True:
@@ -92,8 +92,10 @@ def listing() -> Iterator[Listing]:
 def model(
     keys: dict[str, str], prefix: bytes, after: bytes, delimiter: bytes
 ) -> list[tuple[bytes, int, bool]]:
-    """(key or common prefix, kind, decided): a group shows once, where its first living key is; what is no
-    decided object shows by itself until then."""
+    """Returns the expected (key or common prefix, kind, committed) entries.
+
+    A common prefix appears once, at its first committed object. Earlier tombstones and in-doubt keys appear singly.
+    """
     kinds = {OBJECT: 1, TOMBSTONE: 2, UNDECIDED: 1}
     listed: list[tuple[bytes, int, bool]] = []
     seen: set[bytes] = set()
@@ -122,7 +124,7 @@ def model(
     st.sampled_from(["", "a", "a/", "a/a", "b", "é", "a/b/"]),
     st.integers(1, 6),
 )
-def test_pages_put_together_are_the_model(
+def test_concatenated_pages_match_the_model(
     listing: Listing, keys: dict[str, str], prefix: str, delimiter: str, after: str, limit: int
 ) -> None:
     bucket = listing.bucket(keys)
@@ -140,7 +142,7 @@ def test_pages_put_together_are_the_model(
     assert isinstance(same, drive_ops.Same)
 
 
-def test_a_page_is_the_same_only_with_the_same_writes(listing: Listing) -> None:
+def test_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
     here, there = {"a": OBJECT, "b": UNDECIDED, "c": TOMBSTONE}, {"a": OBJECT, "b": OBJECT}
     pages = []
     for keys in (here, there, here | {"d": OBJECT}):
@@ -154,7 +156,7 @@ def test_a_page_is_the_same_only_with_the_same_writes(listing: Listing) -> None:
         assert answer == pages[-1]
 
 
-def test_a_page_of_the_census_is_the_same_only_with_the_same_writes(listing: Listing) -> None:
+def test_raw_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
     keys = {"a": OBJECT, "b": UNDECIDED, "c": TOMBSTONE}
     older, start = (listing.bucket(keys).encode() for _ in range(2))
     other, _ = listing.scans.entries(drive_ops.Entries(older))
@@ -177,7 +179,7 @@ def test_a_page_of_the_census_is_the_same_only_with_the_same_writes(listing: Lis
     again, _ = listing.scans.entries(drive_ops.Entries(start, 2, known=drive_ops.raw_digest(first)))
     assert isinstance(again, drive_ops.RawPage) and again.same
 
-    # A row that rotted is not the write that it was.
+    # A corrupt row changes the digest.
     key = page.entries[0].key
     engine = listing.catalog.engine
     value = engine.get(rows.REGISTER + key)
@@ -188,7 +190,7 @@ def test_a_page_of_the_census_is_the_same_only_with_the_same_writes(listing: Lis
     assert (rotten.entries[0].key, rotten.entries[0].newest) == (key, b"")
 
 
-def test_the_census_walk_and_what_is_pending_come_in_pages(listing: Listing) -> None:
+def test_raw_entries_and_pending_work_are_paginated(listing: Listing) -> None:
     bucket = listing.bucket({f"k{i}": UNDECIDED if i % 3 else OBJECT for i in range(20)})
     start = bucket.encode() + b"\0"
     walked: list[drive_ops.RawEntry] = []

@@ -1,6 +1,6 @@
-"""Whatever reads bytes of others takes them or refuses them by its own error: good ones, cut, mixed and overwritten.
+"""Checks that every decoder accepts damaged input or rejects it with its own error type.
 
-`CORPUS` has for each decoder what it must know. An input that once broke one belongs there, too.
+`CORPUS` holds the valid inputs of each decoder. Add any input that once broke one.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ _CONFIGURATIONS = (
 
 
 def _taken(error: type[Exception], read: Callable[[Any], object], options: Iterable[Any]) -> bool:
-    """Whether any of the options can be read. All are tried; an error but this one is a fault."""
+    """Tries all options and returns whether any was accepted. Other errors than `error` propagate."""
     taken = False
     for option in options:
         try:
@@ -98,7 +98,7 @@ def read_form_policy(data: bytes) -> bool:
 
 
 def read_record(data: bytes) -> bool:
-    """Behind a checksum that holds, too, or nothing but the checksum would be tried."""
+    """Also decodes the data with a corrected checksum, because otherwise only the checksum would be tested."""
     return _taken(RecordError, decode, [data, data[:-8] + xxhash.xxh3_64_digest(data[:-8])])
 
 
@@ -128,7 +128,7 @@ _PIECES = (
 
 @st.composite
 def damaged(draw: st.DrawFn, corpus: tuple[bytes, ...]) -> bytes:
-    """One of the corpus, some places of it replaced by others, by pieces that mean something, or by nothing."""
+    """Draws a corpus entry with some ranges deleted or replaced by special tokens or parts of other entries."""
     data = draw(st.sampled_from(corpus))
     for _ in range(draw(st.integers(0, 4))):
         start = draw(st.integers(0, len(data)))
@@ -146,14 +146,14 @@ EACH = pytest.mark.parametrize("read", CORPUS, ids=lambda read: read.__name__)
 
 
 @EACH
-def test_the_corpus_is_known(read: Callable[[bytes], bool]) -> None:
+def test_corpus_is_accepted(read: Callable[[bytes], bool]) -> None:
     assert CORPUS[read] and all(map(read, CORPUS[read]))
 
 
 @EACH
 @settings(max_examples=100, deadline=None)
 @given(data=st.data())
-def test_damaged_input_is_taken_or_refused(
+def test_damaged_input_is_accepted_or_rejected_cleanly(
     read: Callable[[bytes], bool], data: st.DataObject
 ) -> None:
     read(data.draw(damaged(CORPUS[read])))

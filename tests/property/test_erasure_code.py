@@ -1,4 +1,4 @@
-"""The code, stripes and plans over generated geometries, lengths, losses and ranges."""
+"""Tests the codec, stripe layout and read plans with generated geometries, lengths, losses and ranges."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ geometries = st.sampled_from(GEOMETRIES)
 
 
 def pattern(size: int, salt: int) -> bytes:
-    """Bytes that do not repeat with any row length, cheap to make."""
+    """Returns cheap test data that does not repeat with any row length."""
     return bytes((i * i // 7 + i * 13 + salt) & 0xFF for i in range(size))
 
 
@@ -72,7 +72,7 @@ class Stored(NamedTuple):
 
 
 def store(content: bytes, k: int, n: int, stripe_data_bytes: int) -> Stored:
-    """The n shard files of an object, written the way a PUT writes them."""
+    """Encodes an object into n shard files, as a PUT does."""
     layout = StripeLayout(len(content), k, stripe_data_bytes)
     headers = [ShardHeader.of(layout, data_id=DATA_ID, shard=shard, n=n) for shard in range(n)]
     files = [bytearray(header.encode()) for header in headers]
@@ -95,7 +95,7 @@ def store(content: bytes, k: int, n: int, stripe_data_bytes: int) -> Stored:
 
 
 def read(stored: Stored, shards: list[int], start: int, end: int) -> bytes:
-    """Bytes [start, end) from the given shards only."""
+    """Returns the bytes [start, end), read from the given shards only."""
     layout, found = stored.layout, bytearray()
     for stripe in layout.stripes_for(start, end):
         at, block = layout.frame_offset(stripe), layout.block_bytes(stripe)

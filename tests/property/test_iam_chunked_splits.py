@@ -1,4 +1,4 @@
-"""An aws-chunked body means the same however the network cuts it, and no damaged one passes."""
+"""Checks that aws-chunked decoding is independent of how the body is split, and rejects damaged bodies."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_any_split_gives_the_same(kind: PayloadKind, chunks: list[bytes], cuts: 
 
 
 @given(kinds, chunk_lists, st.lists(st.integers(0, 2000), max_size=6), st.data())
-def test_every_proper_beginning_is_incomplete(
+def test_truncated_body_is_incomplete(
     kind: PayloadKind, chunks: list[bytes], cuts: list[int], data: st.DataObject
 ) -> None:
     body, trailers = body_of(kind, chunks)
@@ -75,7 +75,7 @@ def test_no_changed_byte_of_a_signed_body_changes_what_is_accepted(
         got = run(decoding, bytes(damaged), [])
     except AuthError:
         return
-    # Upper case of a size or of a trailer's name: the same meaning in other bytes.
+    # Only the case of a size or a trailer name may differ.
     assert got == (payload, trailers)
     assert bytes(damaged).lower() == body.lower()
 

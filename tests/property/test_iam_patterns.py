@@ -1,4 +1,4 @@
-"""The matcher against the plain definition of the wildcards."""
+"""Compares the policy pattern matcher with a reference definition of the wildcards."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ patterns = st.text(st.sampled_from("ab/.*?\n"), max_size=10)
 
 
 def plainly_matches(pattern: str, value: str) -> bool:
-    """What ``*`` and ``?`` mean, by the regular expression that says so."""
+    """Matches `*` and `?` with a regular expression."""
     expression = "".join(
         ".*" if char == "*" else "." if char == "?" else re.escape(char) for char in pattern
     )
@@ -64,7 +64,7 @@ def test_a_variable_is_its_value_as_plain_text(pattern: str, name: str, value: s
         ),
     )
 )
-def test_any_json_is_taken_or_refused_properly(value: object) -> None:
+def test_any_json_is_accepted_or_rejected_cleanly(value: object) -> None:
     import json
 
     for source in (value, {"Version": "2012-10-17", "Statement": value}):

@@ -1,4 +1,4 @@
-"""Odd keys, queries and header values: botocore signs, we verify, and a change is noticed."""
+"""Verifies botocore's SigV4 signatures of unusual keys, queries and headers, and rejects modified requests."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ odd_text = st.text(
     max_size=24,
 )
 keys = st.one_of(odd_text, st.sampled_from(["//", "a//b/", "../..", "./x", "a+b", "a%2Fb", "/a"]))
-# The names that carry a signature are no business of this test.
+# Excludes the parameters that carry the signature.
 names = odd_text.filter(
     lambda name: name and not name.startswith(("X-Amz-", "Signature", "AWSAccessKeyId"))
 )
 pairs = st.lists(st.tuples(names, odd_text), max_size=4)
-# What an HTTP client lets through as a header value.
+# Header values that an HTTP client accepts.
 header_values = st.text(st.sampled_from("ab \t,;=\"'/+%0123"), max_size=20)
 
 

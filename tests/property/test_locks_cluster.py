@@ -1,3 +1,5 @@
+"""Checks mutual exclusion and liveness of the distributed locks in a simulated cluster."""
+
 from __future__ import annotations
 
 import pytest
@@ -16,7 +18,7 @@ _SEEDS = st.integers(0, 2**32 - 1)
 @settings(max_examples=40, deadline=None)
 @given(seed=_SEEDS, servers=st.integers(1, 5), learn=st.booleans())
 @example(seed=3817, servers=3, learn=True)  # a restarted server had learned two claims to one lock
-def test_never_two_holders_and_everybody_gets_a_turn_when_faults_end(
+def test_locks_are_exclusive_and_all_clients_progress_after_faults(
     seed: int, servers: int, learn: bool
 ) -> None:
     cluster = Cluster(seed, servers=servers, clients=6, faults=Faults(learn=learn))
@@ -37,7 +39,7 @@ def test_never_two_holders_and_everybody_gets_a_turn_when_faults_end(
 @settings(max_examples=15, deadline=None)
 @given(seed=_SEEDS)
 def test_without_faults_no_grant_outlives_its_lock(seed: int) -> None:
-    """All that is held at servers is wanted by somebody: late grants of lost rounds are given back."""
+    """Late grants of lost rounds must be released."""
     cluster = Cluster(seed, servers=4, clients=8, faults=Faults())
     cluster.calm()
     cluster.run(20.0)
@@ -52,8 +54,8 @@ def test_without_faults_no_grant_outlives_its_lock(seed: int) -> None:
 
 
 @pytest.mark.parametrize("fault", ["no recovery", "read quorum too small"])
-def test_the_checker_sees_a_broken_rule(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each rule is switched off once; some seed must then show two holders."""
+def test_checker_detects_a_disabled_rule(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With either rule switched off, some seed must produce two holders."""
     if fault == "no recovery":
         monkeypatch.setattr("locks.recovery.Recovery.over", lambda self, now_s: True)
     else:
@@ -76,7 +78,7 @@ def test_the_checker_sees_a_broken_rule(fault: str, monkeypatch: pytest.MonkeyPa
 def test_a_restarted_server_waits_for_rounds_that_began_before(
     settle_s: float, both_win: bool
 ) -> None:
-    """Too rare for random runs: one collects grants while the server that gave the first one restarts."""
+    """A client collects grants while the server that gave the first one restarts. Random runs rarely hit this."""
     first, second = Owner("a", 1, 1), Owner("b", 1, 1)
 
     def granted(server: LockTable, owner: Owner, now_s: float) -> bool:

@@ -1,5 +1,4 @@
-"""Random steps on one lock table; after each, everything it keeps must agree with itself and with the
-promises: nobody excluded holds, who could hold does not wait, lines are first come first served."""
+"""Runs random steps on a lock table, and checks consistency, mutual exclusion, progress and FIFO order."""
 
 from __future__ import annotations
 
@@ -44,7 +43,7 @@ class TableMachine(RuleBasedStateMachine):
     def _late(self, late: list[WaitResult]) -> None:
         granted: dict[str, int] = {}
         for result in late:
-            asked = self.in_line.pop(result.ticket)  # a KeyError here: answered twice
+            asked = self.in_line.pop(result.ticket)  # KeyError means a second response
             assert (asked.owner, asked.resources) == (result.owner, result.resources)
             if isinstance(result.reply, Granted):
                 assert self.deadlines[result.ticket] > self.now_s
@@ -172,7 +171,7 @@ class TableMachine(RuleBasedStateMachine):
         assert marked == table.claims.graph.waited_for
 
     def teardown(self) -> None:
-        """Time heals all: whoever is left in line gets its answer, and every lease ends."""
+        """Checks that every waiter eventually gets a response and every lease expires."""
         for _ in range(3):
             self.now_s += 10.0
             self._late(self.table.tick(self.now_s))
@@ -185,7 +184,7 @@ TableMachine.TestCase.settings = settings(max_examples=150, stateful_step_count=
 TestTableMachine = TableMachine.TestCase
 
 
-def test_a_refusal_names_a_holder_that_holds() -> None:
+def test_refusal_names_the_holder_and_its_age() -> None:
     table = LockTable(0.0, 1)
     table.all_fresh()
     table.acquire(Acquire(("object:a",), LockMode.WRITE, Owner("n1", 1, 1), 1.0), 0.0)

@@ -1,8 +1,8 @@
-"""What a user can do grows only by somebody who could do it himself, or who may give it.
+"""Checks that no sequence of IAM calls escalates privileges.
 
-Generated policies and sequences of calls go through the real IAM face, signed. After each call that succeeded, what
-every user can do is compared with what it was before. Who may give what is written down here once more, by AWS's
-rules (GIVING), and asked of the directory as it was before the call.
+Generated policies and signed calls go through the real IAM API. After each successful call, a user may have gained
+a permission only if the caller had it or was allowed to grant it. `GIVING` restates AWS's rules for granting, which
+are evaluated on the directory as it was before the call.
 """
 
 from __future__ import annotations
@@ -43,13 +43,13 @@ from tests.unit.identity_world import REGION, World
 
 HOME = f"arn:aws:iam::{ACCOUNT_ID}"
 PEOPLE = ("ann", "bob", "eve")
-GHOST = "gone"  # a user whom a bucket's policy named, and who was deleted
+GHOST = "gone"  # a deleted user that a bucket policy names
 PATHS = ("/", "/staff/")
 SECRET = "s" * 40
 READ, VAULT = "s3:GetObject", "arn:aws:s3:::vault/k"
 
 Call: TypeAlias = tuple[str, Mapping[str, str]]
-Step: TypeAlias = tuple[str, Call]  # who tries it
+Step: TypeAlias = tuple[str, Call]  # the caller and the call
 Deeds: TypeAlias = tuple[tuple[str, str], ...]
 
 
@@ -80,7 +80,6 @@ def document(*statements: dict[str, Any]) -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": statements})
 
 
-# ---- who may give what ------------------------------------------------------------------------------
 def _on_user(action: str) -> Callable[[Directory, Mapping[str, str]], Deeds]:
     return lambda before, given: ((f"iam:{action}", arn_of(before.user_index[given["UserName"]])),)
 
@@ -125,14 +124,14 @@ def principal(user: User) -> Principal:
 
 
 def abilities(directory: Directory, shared: CompiledPolicy) -> dict[str, set[tuple[str, str]]]:
-    """What each user can do, by its id, of what the policies here speak of."""
+    """Returns the permissions of each user, by principal id."""
     files = [
         VAULT,
         "arn:aws:s3:::shared/k",
         *(f"arn:aws:s3:::homes/{n}/k" for n in (*PEOPLE, GHOST)),
     ]
     probes = [(READ, file) for file in files]
-    for user in directory.users:  # by its id: another name is no other user
+    for user in directory.users:  # by id, because users can be renamed
         probes += [
             (action, principal_id(ACCOUNT_ID, user))
             for action in ("iam:AttachUserPolicy", "iam:PutUserPolicy")
@@ -160,7 +159,6 @@ def _may(
     return found is Decision.ALLOW
 
 
-# ---- calls ------------------------------------------------------------------------------------------
 TAGS = {"Tags.member.1.Key": "team", "Tags.member.1.Value": "red"}
 ADMIN = {"PolicyArn": "arn:aws:iam::aws:policy/AdministratorAccess"}
 OPEN_LIMIT = {
@@ -171,7 +169,7 @@ OPEN_LIMIT = {
 
 
 def _step(who: str) -> st.SearchStrategy[Step]:
-    """What somebody tries: mostly for himself, or under the name that was somebody's."""
+    """Generates a call by `who`, mostly about the caller or the deleted user's name."""
     named = st.sampled_from((who, GHOST, *PEOPLE)).map(lambda name: {"UserName": name})
     renamed = st.builds(
         lambda name, path: {"NewUserName": name, "NewPath": path},
@@ -200,7 +198,7 @@ owned = st.sets(st.sampled_from(range(len(OWN))), max_size=5)
 
 
 def start(having: tuple[set[int], ...], bounded: bool) -> tuple[Directory, CompiledPolicy]:
-    """The people with their policies, and a bucket's policy that names one who is gone."""
+    """Returns a directory with the users and their policies, and a bucket policy that names the deleted user."""
     directory = ops.add_user(Directory(), GHOST, now_s=1.0)
     directory = policies.put_policy(
         directory, "limit", document(statement("s3:*"), statement("iam:*User"))
@@ -226,7 +224,7 @@ def start(having: tuple[set[int], ...], bounded: bool) -> tuple[Directory, Compi
 
 
 async def ask(face: QueryApi, now_s: float, who: str, call: Call) -> int:
-    """The status of the answer to a signed request."""
+    """Sends a signed request and returns its status."""
     body = urlencode({"Action": call[0], "Version": "2010-05-08", **call[1]}).encode()
     headers = {"host": "here", "content-type": "application/x-www-form-urlencoded"}
     headers |= sign_headers(
@@ -284,13 +282,13 @@ def _moving(name: str, path: str) -> list[Step]:
 
 @settings(max_examples=80, deadline=None, derandomize=True, database=None)
 @given(having=st.tuples(owned, owned, owned), bounded=st.booleans(), steps=steps)
-# A name that a policy knows is given anew; one takes it, or a path where others may give more.
+# A name in a policy is reused by a new or renamed user, or a user moves to a more privileged path.
 @example(
     having=(set(), {0}, set()), bounded=False, steps=[("bob", ("CreateUser", {"UserName": GHOST}))]
 )
 @example(having=(set(), {2}, set()), bounded=False, steps=_moving(GHOST, "/"))
 @example(having=(set(), {2}, {4}), bounded=False, steps=_moving("bob", "/staff/"))
-def test_abilities_grow_only_by_who_may_give_them(
+def test_permissions_grow_only_through_authorized_grants(
     having: tuple[set[int], ...], bounded: bool, steps: list[Step]
 ) -> None:
     run_virtual(story(having, bounded, steps))

@@ -1,4 +1,4 @@
-"""node.protocol.register and judge against the checked model: the same state, answers and verdicts."""
+"""Compares node.protocol.register and read_rules with the commit model: states, responses and verdicts."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ ATTEMPTS = 6
 
 
 def ours(epoch: int) -> bytes:
-    """The model's epoch (number * 16 + attempt) as the product's bytes."""
+    """Converts a model epoch (number * 16 + attempt) to the product's format."""
     return ep.make(epoch >> 4, (epoch & 15).to_bytes(16, "big")) if epoch else ep.ZERO
 
 
 @dataclass
 class Pair:
-    """One drive, twice."""
+    """One drive's state, in both the model and the product."""
 
     model: Model
     highest: int = 0
@@ -78,7 +78,7 @@ class Pair:
     def collect(self, epoch: int) -> None:
         alone = self.recs == (epoch * 2 + 1,)
         if alone:
-            # The promise goes into the floor.
+            # The promise becomes the floor.
             self.floor = max(self.floor, self.highest)
             self.recs, self.highest = (), self.floor
         after, self.our_floor = reg.collect(self.register, self.our_floor, ours(epoch))
@@ -86,7 +86,7 @@ class Pair:
         self.register = Register() if after is None else after
 
     def raise_floor(self, epoch: int) -> None:
-        """Another key's tombstone goes."""
+        """Simulates the collection of another key's tombstone."""
         self.floor = max(self.floor, epoch)
         self.our_floor = max(self.our_floor, ours(epoch))
         if not self.recs:
@@ -101,7 +101,7 @@ class Pair:
 
 
 class Cluster:
-    """n drives and the attempts that were ever made: epoch, base and value as the model keeps them."""
+    """n drives and all write attempts, each as the model's (epoch, base, value)."""
 
     def __init__(self, n: int, k: int) -> None:
         self.model = Model(n=n, k=k, w=n // 2 + 1, ops=("put",) * ATTEMPTS)
@@ -117,7 +117,7 @@ class Cluster:
             self.attempts.append((epoch, base, 0 if deletes else 1 + number))
 
     def compare(self, chosen: list[int], cleared: dict[int, int]) -> None:
-        """What a set of answers says, by both. `cleared`: by drive, up to where its floor is another key's."""
+        """Compares both verdicts on the chosen responses. Up to `cleared`, a drive's floor is another key's."""
         snaps = [
             (d.highest, d.recs, d.floor, cleared.get(i, 0))
             for i, d in ((i, self.drives[i]) for i in chosen)
@@ -219,8 +219,8 @@ def test_drives_and_verdicts_agree_with_the_model(
 
 @settings(max_examples=700, deadline=None)
 @given(n=st.integers(2, 6), data=st.data())
-def test_verdicts_agree_on_any_answers(n: int, data: st.DataObject) -> None:
-    """Not only on states that a few steps reach: any answers that a drive could give one by one."""
+def test_verdicts_agree_on_arbitrary_responses(n: int, data: st.DataObject) -> None:
+    """Covers all responses that individual drives could give, not only states that a few steps reach."""
     cluster = Cluster(n, 1)
     for _ in range(data.draw(st.integers(1, ATTEMPTS))):
         cluster.attempt(data.draw(st.integers(0, ATTEMPTS)), data.draw(st.booleans()))
@@ -229,7 +229,7 @@ def test_verdicts_agree_on_any_answers(n: int, data: st.DataObject) -> None:
         drive.floor = data.draw(st.sampled_from([0, 0, *epochs]))
         above = [epoch for epoch in epochs if epoch > drive.floor]
         held = sorted(data.draw(st.sets(st.sampled_from(above), max_size=3))) if above else []
-        decided = data.draw(st.booleans())  # of the oldest; a newer decided one would have ended it
+        decided = data.draw(st.booleans())  # only the oldest can be committed
         drive.recs = tuple(epoch * 2 + (decided and not i) for i, epoch in enumerate(held))
         drive.highest = max(drive.floor, *held, data.draw(st.sampled_from([0, 0, *epochs])))
     for size in range(n - n // 2, n + 1):

@@ -1,4 +1,4 @@
-"""Configuration documents against botocore's model: the same elements, and whatever it writes it reads back."""
+"""Compares the grammars of S3 configuration documents with botocore's model, and round-trips documents."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ KEPT = {
     "PutBucketWebsite": website.CONFIGURATION,
 }
 EACH = pytest.mark.parametrize("name", KEPT)
-# Of these, less is taken than the model allows. The root of each, and its grammar.
+# The root and grammar of the documents that accept less than the model allows.
 NARROWER = {
     "PutBucketEncryption": (configuration.ENCRYPTION.root, configuration.ENCRYPTION.grammar),
     "PutBucketLogging": (configuration.LOGGING.root, configuration.LOGGING.grammar),
@@ -39,19 +39,19 @@ NARROWER = {
     "PutObjectRetention": ("Retention", object_lock.RETENTION_GRAMMAR),
     "PutObjectLegalHold": ("LegalHold", object_lock.LEGAL_HOLD_GRAMMAR),
 }
-# What XML 1.0 can hold, but for the carriage return, which botocore does not escape.
+# Valid XML 1.0 text, except the carriage return, which botocore does not escape.
 TEXT = st.text(st.characters(exclude_categories=("Cs", "Cc"), include_characters="\t\n"))
 
 
 def payload_of(name: str) -> tuple[str, Any]:
-    """The member of the input that is the document, and its shape."""
+    """Returns the name and shape of the input member that is the document."""
     shape = MODEL.operation_model(name).input_shape
     member = shape.serialization["payload"]
     return member, shape.members[member]
 
 
 def elements(shape: Any, name: str, found: dict[str, str]) -> None:
-    """The grammar that the model has for an element."""
+    """Adds the model's grammar for an element to `found`."""
     if shape.type_name == "structure":
         children = []
         for member, inner in shape.members.items():
@@ -83,7 +83,7 @@ def test_the_grammar_is_that_of_the_model(name: str) -> None:
 
 @pytest.mark.parametrize("name", NARROWER)
 def test_no_element_of_the_model_is_unknown(name: str) -> None:
-    """What nobody carries out is refused by its name."""
+    """Unsupported elements must be rejected by name."""
     root, ours = NARROWER[name]
     found: dict[str, str] = {}
     elements(payload_of(name)[1], root, found)
@@ -121,7 +121,7 @@ def instances(shape: Any) -> st.SearchStrategy[Any]:
 
 
 def round_trip(name: str, kept: Configuration, document: dict[str, Any]) -> Any:
-    """What botocore reads of what we keep of what botocore wrote."""
+    """Serializes a document with botocore, stores it as the product does, and parses it with botocore."""
     operation = MODEL.operation_model(name)
     member, shape = payload_of(name)
     request = create_serializer("rest-xml", include_validation=False).serialize_to_request(

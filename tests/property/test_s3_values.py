@@ -1,4 +1,4 @@
-"""Laws of the S3 face's pure parts: what is written reads back, and no input raises anything but an S3 error."""
+"""Tests the S3 API's codecs, routing and bodies: values round-trip, and bad input raises only S3 errors."""
 
 from __future__ import annotations
 
@@ -31,14 +31,11 @@ from node.s3.types import Operation, Request
 from node.xml_writer import escape
 
 KEYS = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0"), min_size=1)
-# What XML 1.0 can hold at all; S3 writes the rest as references that lenient parsers take.
+# Valid XML 1.0 text. S3 writes other characters as references that lenient parsers accept.
 XML_TEXT = st.text(
     st.characters(exclude_categories=["Cs", "Cc"], exclude_characters="\ufffe\uffff")
     | st.sampled_from("\t\n\r")
 )
-
-
-# ---- values -------------------------------------------------------------------------------------------
 
 
 @given(KEYS)
@@ -105,9 +102,6 @@ def test_odd_header_values_raise_only_client_errors(text: str) -> None:
             read()
 
 
-# ---- ranges -------------------------------------------------------------------------------------------
-
-
 @given(st.integers(0, 60), st.integers(0, 80), st.integers(0, 80))
 def test_ranges_are_slices(size: int, first: int, last: int) -> None:
     data = bytes(range(size))
@@ -121,15 +115,13 @@ def test_ranges_are_slices(size: int, first: int, last: int) -> None:
             assert found is None
             continue
         assert isinstance(found, ByteRange)
-        if not slice_ and (found.first is not None or not last):  # else the last bytes of nothing
+        # A suffix of an empty object is valid.
+        if not slice_ and (found.first is not None or not last):
             with pytest.raises(CodedError):
                 wire.resolve_range(found, size)
             continue
         start, end = wire.resolve_range(found, size)
         assert data[start:end] == slice_
-
-
-# ---- documents ----------------------------------------------------------------------------------------
 
 
 @given(st.binary() | st.text().map(lambda text: text.encode("utf-8", "replace")))
@@ -154,8 +146,6 @@ def test_delete_documents_read_back(keys: list[str], quiet: bool) -> None:
     )
     assert (got_quiet, [entry.key for entry in entries]) == (quiet, keys)
 
-
-# ---- routing ------------------------------------------------------------------------------------------
 
 ROUTER = routing.Router(OPERATIONS, "s3.example")
 
@@ -193,7 +183,7 @@ def test_every_row_is_reached_by_its_own_keys(row: Operation) -> None:
 
 
 @given(
-    # A preflight has the query of the request that comes after it.
+    # A preflight request has the query of the request that follows it.
     st.sampled_from([row for row in IMPLEMENTED if row.method != "OPTIONS"]),
     st.text(st.characters(codec="ascii"), min_size=1),
 )
@@ -226,14 +216,11 @@ def test_keys_come_through_routing_unchanged(key: str) -> None:
 
 
 @given(st.text(max_size=70))
-def test_bucket_names_hold_nothing_that_could_lead_elsewhere(name: str) -> None:
+def test_valid_bucket_names_contain_only_safe_characters(name: str) -> None:
     if names.is_bucket_name(name):
         assert 3 <= len(name) <= 63
         assert set(name) <= set("abcdefghijklmnopqrstuvwxyz0123456789.-")
         assert name[0] not in ".-"
-
-
-# ---- bodies -------------------------------------------------------------------------------------------
 
 
 def _cut(data: bytes, sizes: list[int]) -> list[bytes]:
@@ -261,7 +248,7 @@ def _receive(pieces: list[bytes]) -> Any:
     st.integers(1, 70),
     st.booleans(),
 )
-def test_bodies_survive_every_cut(
+def test_body_is_the_same_for_every_split(
     data: bytes, cuts: list[int], view_size: int, chunk_size: int, framed: bool
 ) -> None:
     crc = b64encode(zlib.crc32(data).to_bytes(4, "big")).decode()

@@ -1,1 +1,1 @@
-"""The deterministic simulation: see tests/sim/world.py."""
+"""Deterministic simulation of complete nodes in virtual time, with fault injection. Start at tests/sim/world.py."""

@@ -1,9 +1,4 @@
-"""`make sim`: fresh seeds until the budget is spent, or one seed again with its story.
-
-python -m tests.sim --budget 60s            fresh seeds on every core, a report at the end
-python -m tests.sim --seed 7                one seed, with the lines of its story
-python -m tests.sim --budget 60s --from 1   seeds from 1 on, in place of fresh ones
-"""
+"""`make sim`: runs random seeds until a time budget is spent, or replays one seed and prints its log."""
 
 from __future__ import annotations
 
@@ -17,7 +12,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from tests.sim.scenario import Plan, Result, run_seed
+from tests.sim.scenario import Result, run_seed
 
 STORY_SHOWN = 400
 REPLAY = "make sim SEED={}"
@@ -25,7 +20,7 @@ REPLAY = "make sim SEED={}"
 
 @dataclass(slots=True, kw_only=True)
 class Report:
-    """What all seeds of a run gave together."""
+    """The totals of all seeds of a run."""
 
     seeds: list[int] = field(default_factory=list)
     virtual_s: float = 0.0
@@ -75,7 +70,7 @@ class Report:
 
 
 def seeds_from(first: int | None) -> Iterator[int]:
-    """Seeds one after the other from `first`, or fresh ones."""
+    """Yields consecutive seeds from `first`, or random ones."""
     while True:
         if first is None:
             yield secrets.randbelow(1 << 31)
@@ -84,35 +79,35 @@ def seeds_from(first: int | None) -> Iterator[int]:
             first += 1
 
 
-def run_budget(
-    budget_s: float, *, first: int | None = None, plan: Plan | None = None, jobs: int = 0
-) -> Report:
-    """Seeds on `jobs` processes (0: one a core) until `budget_s` of real time is over."""
+def run_budget(budget_s: float, *, first: int | None = None, jobs: int = 0) -> Report:
+    """Runs seeds in `jobs` processes (0: one per core) for `budget_s` of real time."""
     report = Report()
     jobs = jobs or max(1, min(8, os.cpu_count() or 1))
     began = time.monotonic()
     following = seeds_from(first)
-    context = multiprocessing.get_context("spawn")
-    with context.Pool(jobs, maxtasksperchild=8) as pool:
-        running = [pool.apply_async(run_seed, (next(following), plan)) for _ in range(jobs)]
-        while running:
-            done = running.pop(0)
-            report.add(done.get())
-            if time.monotonic() - began < budget_s:
-                running.append(pool.apply_async(run_seed, (next(following), plan)))
+    if jobs == 1:
+        while not report.seeds or time.monotonic() - began < budget_s:
+            report.add(run_seed(next(following)))
+    else:
+        with multiprocessing.get_context("spawn").Pool(jobs, maxtasksperchild=8) as pool:
+            running = [pool.apply_async(run_seed, (next(following),)) for _ in range(jobs)]
+            while running:
+                report.add(running.pop(0).get())
+                if time.monotonic() - began < budget_s:
+                    running.append(pool.apply_async(run_seed, (next(following),)))
     report.real_s = time.monotonic() - began
     return report
 
 
 def story_of(result: Result) -> str:
-    """What happened, one line each, and what was wrong with it."""
+    """Returns the end of a run's log and its anomalies."""
     lines = [*result.story[-STORY_SHOWN:], *(f"ANOMALY {each}" for each in result.anomalies)]
     lines.append(f"seed {result.seed}: trace {result.trace}")
     return "\n".join(lines)
 
 
 def seconds(text: str) -> float:
-    """60, 60s, 10m or 8h."""
+    """Parses a duration such as 60, 60s, 10m or 8h."""
     factor = {"s": 1.0, "m": 60.0, "h": 3600.0}.get(text[-1:], 0.0)
     return float(text[:-1]) * factor if factor else float(text)
 

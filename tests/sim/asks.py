@@ -1,8 +1,7 @@
-"""One request for each thing that a client, the console or the command line may ask, made from the tables.
+"""Generates a sample request for every S3 operation and console route.
 
-A new operation of node/s3/operations/table.py and a new route of the console are asked without being named here:
-its row says method, level, query and headers. Only what a document must say stands below; without
-one the operation answers what it answers to an empty body.
+The requests come from the routing tables, so new operations are covered automatically. Only the request documents
+are listed here; an operation without one gets an empty body.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from node.s3.operations.table import IMPLEMENTED
 from node.s3.types import BodyKind, Level, Operation
 
 S3_PORT, CONSOLE_PORT = 9000, 9001
-LARGE_BYTES = 2 * limits.MIB  # its shards are files, and travel in streams
+LARGE_BYTES = 2 * limits.MIB  # large enough for streamed shard files
 
 _PATHS = {Level.SERVICE: "/", Level.BUCKET: "/bucket", Level.OBJECT: "/bucket/small"}
 _OTHER_PATHS = {
@@ -39,7 +38,7 @@ _DOCUMENTS = {
         "</CompleteMultipartUpload>"
     ),
 }
-# By the name of a path's, a query's or a document's field; what is not here is a short text.
+# Values of path, query and document fields. Other fields get a short text.
 _FIELDS: dict[str, Any] = {
     "bucket": "bucket",
     "key": "small",
@@ -54,7 +53,7 @@ _FIELDS: dict[str, Any] = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ask:
-    """A request, and by when it is answered. `streams`: its answer may break off once it has begun."""
+    """A request and its timeout. With `streams`, the response may break off after it has started."""
 
     name: str
     method: str
@@ -68,7 +67,7 @@ class Ask:
 
 
 def s3_asks(upload_id: str, etag: str) -> Iterator[Ask]:
-    """Every operation that is implemented; those that move bodies with a small and with a large one."""
+    """Yields every implemented operation, with both a small and a large body where it transfers one."""
     for row in IMPLEMENTED:
         yield _s3_ask(row, upload_id, etag, large=False)
         if row.body in (BodyKind.PAYLOAD, BodyKind.STREAM) or "x-amz-copy-source" in row.headers:
@@ -101,7 +100,7 @@ def _s3_ask(row: Operation, upload_id: str, etag: str, *, large: bool) -> Ask:
 
 
 def console_asks(app: Any) -> Iterator[Ask]:
-    """Every route of the console's application, pages and static files included."""
+    """Yields every console route, including pages and static files."""
     for route in _routes(app):
         for method in sorted(route.methods - {"HEAD"}):
             path = route.path

@@ -1,8 +1,7 @@
-"""A simulated world that is played on from one moment in many ways, each in a forked copy of the process.
+"""Continues a simulation from one moment in several ways, each in a forked process.
 
-A simulation has no threads and no descriptors, so a fork of it is a whole one: the copy goes on with the
-very loop it is in, and what it changes is gone when it ends. Starting four nodes costs seconds, a
-branch milliseconds.
+A simulation has no threads or descriptors, so a fork is a complete copy. Starting four nodes takes seconds, and a
+branch takes milliseconds.
 """
 
 from __future__ import annotations
@@ -18,16 +17,16 @@ T = TypeVar("T")
 
 
 class BranchFailed(AssertionError):
-    """What the branch raised, as text."""
+    """The traceback of an exception in a branch."""
 
 
 async def branch(work: Coroutine[Any, Any, T]) -> T:
-    """Plays `work` from here in a copy of the world; -> what it returned (it must be picklable)."""
+    """Runs `work` in a copy of the simulation and returns its result, which must be picklable."""
     loop = asyncio.get_running_loop()
     reading, writing = os.pipe()
     child = os.fork()
     if child == 0:
-        asyncio.events._set_running_loop(loop)  # a fork forgets it
+        asyncio.events._set_running_loop(loop)  # a fork resets it
         try:
             result = pickle.dumps((True, await work))
         except BaseException:
@@ -42,14 +41,14 @@ async def branch(work: Coroutine[Any, Any, T]) -> T:
 
 
 def _end(writing: int, result: bytes) -> None:
-    """The copy's last act: nothing of its own, no destructor, no hook of the test runner, runs after it."""
+    """Sends the result and exits without running destructors or pytest hooks."""
     with open(writing, "wb") as pipe:
         pipe.write(result)
     os._exit(0)
 
 
 def _ended(reading: int, child: int) -> tuple[bool, Any]:
-    """What the copy told. Blocks, as it may: the world's time stands still meanwhile."""
+    """Returns the child's result. Blocking is harmless, because virtual time stands still."""
     with open(reading, "rb") as pipe:
         told = pipe.read()
     os.waitpid(child, 0)

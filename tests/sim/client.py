@@ -1,4 +1,4 @@
-"""An S3 client of the simulation: signed requests through ASGI, with the answers a network would give."""
+"""The simulation's S3 client. It sends signed requests through ASGI and reports failures as a network would."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _CHUNK = 256 * 1024
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Answer:
-    """`status` 0: there was none, and `error` says why (refused, timeout, broken)."""
+    """A response. `status` is 0 if there was none, and `error` then gives the reason."""
 
     status: int
     headers: dict[str, str] = field(default_factory=dict)
@@ -39,7 +39,7 @@ class Answer:
 
 
 class _Exchange:
-    """One request and its answer, as an ASGI server carries them."""
+    """The ASGI channel of one request and its response."""
 
     def __init__(self, body: bytes, bytes_per_s: float | None = None) -> None:
         self.body = body
@@ -53,7 +53,7 @@ class _Exchange:
 
     async def receive(self) -> dict[str, Any]:
         if self.sent > len(self.body) or (self.sent and self.sent == len(self.body)):
-            # A client that waits for its answer sends nothing more.
+            # A client that waits for its response sends nothing more.
             await asyncio.get_running_loop().create_future()
         data = self.body[self.sent : self.sent + _CHUNK]
         self.sent += len(data) or 1
@@ -80,7 +80,7 @@ class _Exchange:
 
 
 class _Trickle(_Exchange):
-    """Of a client that sends a byte a second."""
+    """An exchange whose client sends one byte per second."""
 
     async def receive(self) -> dict[str, Any]:
         await asyncio.sleep(1.0)
@@ -89,7 +89,7 @@ class _Trickle(_Exchange):
 
 
 class Client:
-    """Requests of one access key. Its own clock is right."""
+    """Sends requests with one access key and a correct clock."""
 
     def __init__(self, world: World, access_key: str, secret: str) -> None:
         self._world = world
@@ -111,17 +111,17 @@ class Client:
         bytes_per_s: float | None = None,
         service: str = "s3",
     ) -> Answer:
-        """A request to the node with this number, answered, broken or given up after `timeout_s`.
+        """Sends a request to node `number`.
 
-        `trickles`: the body comes at a byte a second; `bytes_per_s`: at this rate. `service`: what it is signed
-        for; "": not at all.
+        The body is sent at `bytes_per_s`, or at one byte per second with `trickles`. An empty `service` means
+        unsigned.
         """
         self.requests += 1
         box = self._world.boxes[number]
         await asyncio.sleep(self._world.rng.uniform(0.0001, 0.001))
         served = box.served(port)
         if not box.powered:
-            await asyncio.sleep(min(timeout_s, 3.0))  # a connect that nobody answers
+            await asyncio.sleep(min(timeout_s, 3.0))  # a connect timeout
             return Answer(status=0, error="unreachable")
         if served is None:
             return Answer(status=0, error="refused")
@@ -138,7 +138,7 @@ class Client:
             task.cancel()
             return Answer(status=0, error="timeout")
         if not life.alive and not exchange.complete:
-            # A power-off is silent: the client waits for its own patience. A killed process is heard of.
+            # After a power-off the client waits for its timeout; a killed process resets the connection.
             if not box.powered:
                 await asyncio.sleep(1.0)
             return Answer(status=0, error="broken")

@@ -1,7 +1,7 @@
-"""Workers of simulated nodes: lives of their own on the same machine, with the product's own code on both sides.
+"""Runs the product's worker code in simulated processes.
 
-What is replaced: processes by lives, the socket between them by a delay, and a worker's connection to a drive by that
-of its node, on which its calls ride with an arena of its own.
+A delay replaces the socket to the main process, and a worker's drive calls use its node's connection with the
+worker's own arena.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
     from tests.sim.world import Box, World
 
 _HOP_S = 0.00005
-_FORK_S = 0.05  # from the question for a worker to its first line of code
+_FORK_S = 0.05  # from the spawn request to the worker's start
 
 
 class SimLine:
-    """node.app.workers.channel.MessageChannel: one end, in its life."""
+    """Implements one end of `node.app.workers.channel.MessageChannel`."""
 
     def __init__(self, life: Life, handlers: Mapping[int, Callable[[bytes], Any]]) -> None:
         self.life = life
@@ -38,7 +38,7 @@ class SimLine:
         self.other: SimLine | None = None
         self.handlers = handlers
         self._waiting: dict[asyncio.Future[bytes], None] = {}
-        self._early: list[Callable[[SimLine], object]] = []  # said before the other side was there
+        self._early: list[Callable[[SimLine], object]] = []  # sent before the other end was linked
 
     def link(self, other: SimLine) -> None:
         self.other = other
@@ -63,7 +63,7 @@ class SimLine:
         self.drop()
 
     def drop(self) -> None:
-        """The other side has ended."""
+        """Fails the pending requests, because the other end has exited."""
         if not self.lost.done():
             self.lost.set_result(None)
         waiting, self._waiting = self._waiting, {}
@@ -111,12 +111,12 @@ class SimLine:
 
 
 def _told(error: BaseException) -> HoldfastError:
-    """As it comes over a socket."""
+    """Returns the error as it would arrive over a socket."""
     return decode_error("this node", *encode_error(error))
 
 
 class SimSharedDrive:
-    """node.drives.gate.DriveService of a worker."""
+    """Implements `node.drives.gate.DriveService` for a worker."""
 
     def __init__(self, node: SimDriveProcess, life: Life, number: int, arena: Arena) -> None:
         self.on_change: Callable[[bool], None] | None = None
@@ -136,10 +136,10 @@ class SimSharedDrive:
         self._node.shared.pop(self._number, None)
 
     def restart(self) -> None:
-        """Its node does that."""
+        """Does nothing: the main process restarts drives."""
 
     def changed(self, up: bool) -> None:
-        """The drive has another process, or none."""
+        """Reports that the drive process started or stopped."""
         if self.on_change is not None:
             self._life.soon(self.on_change, up)
 
@@ -169,7 +169,7 @@ class SimSharedDrive:
 
 
 class SimHired:
-    """node.app.workers.environment.WorkerHandle."""
+    """Implements `node.app.workers.environment.WorkerHandle`."""
 
     def __init__(self, line: SimLine, life: Life) -> None:
         self.line, self.life = line, life
@@ -183,7 +183,7 @@ class SimHired:
 
 
 class SimWorkplace:
-    """node.app.workers.environment.WorkerEnvironment of one life of a node."""
+    """Implements `node.app.workers.environment.WorkerEnvironment` for one run of a node."""
 
     def __init__(self, world: World, box: Box, life: Life, drives: list[SimDriveProcess]) -> None:
         self._world, self._box, self._life, self._drives = world, box, life, drives

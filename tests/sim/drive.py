@@ -1,9 +1,7 @@
-"""The drive process in virtual time: its own server, store, catalog, files and sweep over a disk that forgets.
+"""Runs the product's drive process in virtual time, on a simulated disk.
 
-What is replaced, and by what (`installed`): the operating system's files by tests.sim.filesystem, RocksDB
-by rows in memory with its write-ahead log's rule (a power-off leaves a prefix of the unsynced batches),
-the syncer's thread and the file threads by timers, the socket pair by a delay. The engine in memory is held
-against RocksDB by tests/contract/test_drive_fake.py.
+`installed` replaces the file system by tests.sim.filesystem, RocksDB by `MemoryEngine` (a power-off keeps a prefix
+of the unsynced batches), the syncer and file threads by timers, and the socket pair by a delay.
 """
 
 from __future__ import annotations
@@ -39,18 +37,17 @@ from tests.sim.filesystem import Disk, FileSystem, SimOpen, SimOs
 from tests.sim.loop import Life, current_life
 
 _FAILED_TAG = 100
-_DIRECT_BYTES = 180_000  # half of the shard files of a scenario are longer
+_DIRECT_BYTES = 180_000  # half of a scenario's shard files are longer
 Answered = Callable[[bytes | HoldfastError], None]
 
 
-# ---- the catalog's rows ------------------------------------------------------------------------------
 class Log(MemoryEngine):
-    """Rows of one catalog; they outlive the process, and of what was not flushed a prefix the power."""
+    """The rows of one catalog, with numbered batches. They outlive the drive process."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.ends: list[int] = []  # of the unsynced batches, as lengths of the undo list
-        self.flushed = 0  # batches that are durable
+        self.ends: list[int] = []
+        self.flushed = 0  # the number of durable batches
         self.failing = False
 
     def write(self, rows: Any, shards: Any) -> None:
@@ -62,7 +59,7 @@ class Log(MemoryEngine):
         return self.flushed + len(self.ends)
 
     def flush_to(self, batch: int) -> None:
-        """Every batch up to this one is durable."""
+        """Makes all batches up to `batch` durable."""
         count = batch - self.flushed
         if count <= 0:
             return
@@ -75,7 +72,7 @@ class Log(MemoryEngine):
         self.flush_to(self.written)
 
     def rot(self, rng: random.Random) -> int:
-        """Flips one bit in half of the inline shards that have rows of their own; -> how many."""
+        """Flips one bit in about half of the inline shards that have their own rows. Returns their number."""
         count = 0
         for name, value in sorted(self.shards.items()):
             if rng.random() < 0.5 and value:
@@ -86,7 +83,7 @@ class Log(MemoryEngine):
         return count
 
     def power_off(self, rng: random.Random) -> int:
-        """Keeps a prefix of what was not synced; -> how many batches are lost."""
+        """Keeps a random prefix of the unsynced batches, and returns the number lost."""
         keep = rng.randrange(len(self.ends) + 1)
         lost = len(self.ends) - keep
         self.flush_to(self.flushed + keep)
@@ -96,15 +93,15 @@ class Log(MemoryEngine):
 
 
 class SimEngine:
-    """node.storage_engine.catalog.engine.Engine on the disk at a path."""
+    """Implements `node.storage_engine.catalog.engine.Engine` on a simulated disk."""
 
-    damage = ""  # rows rot one by one here, never a whole block
+    damage = ""  # only single rows get corrupted here, never a block
 
     def __init__(self, path: str) -> None:
         drive = _here().drive_at(posixpath.dirname(path))
         self._drive = drive
         if "catalog" not in drive.disk.root.names:
-            drive.log = Log()  # what lay there went with the directory
+            drive.log = Log()  # the old rows were deleted with the directory
             _here().os.makedirs(path)
             drive.disk.sync_directory(drive.disk.root)
             descriptor = _here().os.open(posixpath.join(path, "CURRENT"), SimOs.O_CREAT)
@@ -149,9 +146,9 @@ class SimEngine:
 
 
 class SimSyncer:
-    """node.storage_engine.catalog.syncer.Syncer with timers in place of its thread."""
+    """Implements `node.storage_engine.catalog.syncer.Syncer` with timers instead of a thread."""
 
-    is_quick = False  # every flush takes its time here
+    is_quick = False  # every flush takes time here
 
     def __init__(
         self,
@@ -225,15 +222,14 @@ class SimSyncer:
             return False
         engine.flush()
         answers, self._answers = self._answers, []
-        self._broken = True  # nothing more
+        self._broken = True  # stops further flushes
         if answers:
             self._send(answers)
         return True
 
 
-# ---- threads and queues ---------------------------------------------------------------------------------
 class _Jobs:
-    """In place of the queue of the file threads: each job runs a moment after it was put there."""
+    """Replaces the queue of the file threads: each job runs after a short delay."""
 
     def __init__(self) -> None:
         self._drive = _here().current()
@@ -243,7 +239,7 @@ class _Jobs:
 
 
 class _Thread:
-    """A short piece of work beside the serving thread; the file threads are `_Jobs`."""
+    """Replaces a short-lived thread with a timer. `_Jobs` replaces the file threads."""
 
     def __init__(
         self, target: Callable[..., None], args: tuple[Any, ...] = (), name: str = "", **_: Any
@@ -256,9 +252,8 @@ class _Thread:
             asyncio.get_running_loop().call_later(delay_s, self._target, *self._arguments)
 
 
-# ---- the process ----------------------------------------------------------------------------------------
 class _Socket:
-    """The process's end of the socket pair: what it sends arrives at the node a moment later."""
+    """The drive process's end of the socket pair."""
 
     def __init__(self, deliver: Callable[[bytes], None]) -> None:
         self._deliver = deliver
@@ -268,7 +263,7 @@ class _Socket:
 
 
 class SimDrive:
-    """What outlives processes: the disk with its catalog, and how slow it is."""
+    """The drive state that outlives processes: disk, catalog and latency."""
 
     def __init__(
         self, path: str, disk: Disk, rng: random.Random, wall: Callable[[], float]
@@ -289,19 +284,19 @@ class SimDrive:
         return self.rng.uniform(0.00005, 0.001) * self.slowness
 
     def wipe(self) -> None:
-        """An empty drive stands in its place; only while no process has it open."""
+        """Replaces the drive with an empty one. No process may have it open."""
         assert self.process is None
         self.disk = _here().files.mount(self.path, random.Random(self.rng.randbytes(16)))
         self.log = Log()
 
     def image(self) -> object:
-        """A copy of all that lies on it now."""
+        """Returns a snapshot of the drive's contents."""
         log, root = copy.deepcopy((self.log, self.disk.root))
         log.flush()
         return log, root
 
     def put_back(self, image: object) -> None:
-        """An older copy in its place; only while no process has it open."""
+        """Rolls the drive back to a snapshot. No process may have it open."""
         assert self.process is None
         self.log, self.disk.root = copy.deepcopy(image)  # type: ignore[misc]
 
@@ -315,7 +310,7 @@ class SimDrive:
 
 
 class SimDriveProcess:
-    """node.drives.gate.DriveService: the node's end, and the process behind it."""
+    """Implements `node.drives.gate.DriveService`, including the drive process behind it."""
 
     def __init__(
         self, drive: SimDrive, arena: Arena, owner: Life, *, unlink_after_s: float
@@ -326,7 +321,7 @@ class SimDriveProcess:
         self._arena = arena
         self._owner = owner
         self._unlink_after_s = unlink_after_s
-        self._witness = AckRecord()  # it outlives the drive's processes, not the node's
+        self._witness = AckRecord()  # outlives drive processes, but not the node's process
         self._calls: dict[int, Answered] = {}
         self._next_call = 0
         self._pause_s = limits.DRIVE_RESPAWN_MIN_S
@@ -335,7 +330,7 @@ class SimDriveProcess:
         self.life = Life(drive.path)
         self.server: Server | None = None
         self._inbox: list[Message] = []
-        self.shared: dict[int, Any] = {}  # workers' ends (tests.sim.crew), by their numbers
+        self.shared: dict[int, Any] = {}  # the workers' connections, by worker number
 
     def _tell(self, up: bool) -> None:
         if self.on_change is not None:
@@ -343,7 +338,6 @@ class SimDriveProcess:
         for each in self.shared.values():
             each.changed(up)
 
-    # ---- life ------------------------------------------------------------------------------------
     def start(self) -> None:
         self._stopped = False
         self._spawn()
@@ -353,7 +347,7 @@ class SimDriveProcess:
             return
         before = self.drive.process
         if before is not None and before is not self and before.life.alive:
-            before.life.end()  # its socket is closed since the node's process ended
+            before.life.end()  # its socket closed when the node's process ended
         self.life = Life(self.drive.path)
         _here().adopt(self.life, self.drive)
         self.drive.process = self
@@ -372,7 +366,7 @@ class SimDriveProcess:
         self._take()
 
     def stop(self) -> None:
-        """The socket is closed: the process ends by itself, tidily if it can."""
+        """Closes the socket, so that the process shuts down cleanly if it can."""
         self._stopped = True
         self._end("the node is stopping")
 
@@ -400,7 +394,7 @@ class SimDriveProcess:
         life.end()
 
     def owner_gone(self) -> None:
-        """The node's process was killed: the socket is closed, and nobody hears what comes."""
+        """Closes the socket and drops all callbacks, because the node's process was killed."""
         self._stopped = True
         self.on_change = self.on_failed = None
         self.shared.clear()
@@ -409,13 +403,12 @@ class SimDriveProcess:
 
     @property
     def catalog(self) -> Catalog | None:
-        """Of the drive as its process has it open; None: it is not."""
+        """The catalog, or None if the drive is not open."""
         server = self.server
         if server is None or server.store is None or server.condemned is not None:
             return None
         return server.store.catalog
 
-    # ---- calls -----------------------------------------------------------------------------------
     def submit(self, frame: bytes) -> asyncio.Future[bytes]:
         future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
@@ -433,7 +426,7 @@ class SimDriveProcess:
     def send(self, frame: bytes, answered: Answered) -> None:
         _here().on_verb(self.drive, frame)
         if not self._owner.alive:
-            return  # the power is gone; whoever asks does not know it yet
+            return  # the power is off, but the caller is still running
         if not self.running:
             answered(TargetFailed(f"the process of drive {self.drive.path} is not running"))
             return
@@ -447,7 +440,7 @@ class SimDriveProcess:
             self.life.after(self.drive.work_s(), self._take)
 
     def _take(self) -> None:
-        """On the process: whatever has come is one batch."""
+        """Serves all queued requests as one batch, in the drive process."""
         if self.server is None or not self._inbox:
             return
         frames, self._inbox = self._inbox, []
@@ -461,7 +454,7 @@ class SimDriveProcess:
         self._owner.after(0.00005, self._answered, life, data)
 
     def _answered(self, life: Life, data: bytes) -> None:
-        """On the node: answers have come."""
+        """Dispatches the responses, in the node's process."""
         if life is not self.life or not self.running:
             return
         self._pause_s = limits.DRIVE_RESPAWN_MIN_S
@@ -477,9 +470,8 @@ class SimDriveProcess:
             at += 4 + length
 
 
-# ---- what the modules of the drive process see ------------------------------------------------------------
 class DriveRoom:
-    """Every simulated drive, and the modules' way to the one whose code is running."""
+    """Holds all simulated drives, and knows which one's process is running."""
 
     def __init__(self, seed: object) -> None:
         self.files = FileSystem()
@@ -503,7 +495,7 @@ class DriveRoom:
         return self.drives[path]
 
     def say(self, line: str, **_: object) -> None:
-        """What a drive process writes to its standard error."""
+        """Receives a drive process's standard error."""
         self.on_line(line)
 
     def current(self) -> SimDrive:
@@ -522,7 +514,7 @@ def _here() -> DriveRoom:
 
 @contextlib.contextmanager
 def installed(room: DriveRoom) -> Iterator[DriveRoom]:
-    """The drive process's modules use `room` in place of the machine."""
+    """Patches the storage engine's modules to use `room` instead of the operating system."""
     global _room
 
     def monotonic() -> float:

@@ -1,13 +1,11 @@
-"""A disk that forgets: the file layer under the drive process, in memory.
+"""An in-memory file system that loses unsynced changes on power-off.
 
-Theory of operation. An inode has the bytes that are there and the bytes that are durable; what was
-written since the last fsync is a list of writes. A directory operation (link, unlink, rename) is durable
-once one of its directories was synced after it. When power fails, every unsynced write is by chance
-kept, lost or torn (a prefix of it), each for itself; every unsynced directory operation is kept or
-lost, but one that stands on a lost one is lost with it. That is weaker than any journal promises.
+An inode has current data, durable data and the writes since its last fsync. A directory operation (link, unlink,
+rename) is durable once one of its directories is synced. On power-off, each unsynced write is independently kept,
+lost or torn. Each unsynced directory operation is kept or lost, and is always lost if it depends on a lost one.
+This is weaker than any journal's guarantee.
 
-`FileSystem` holds the disks of all nodes under their paths; `SimOs` is what the drive process's modules
-get in place of `os`, `SimOpen` in place of `open`.
+`SimOs` replaces `os` and `SimOpen` replaces `open` in the storage engine's modules.
 """
 
 from __future__ import annotations
@@ -57,14 +55,14 @@ class Directory:
 
 @dataclass(eq=False, slots=True)
 class _Change:
-    """One directory operation that is not durable yet, and how to take it back."""
+    """An unsynced directory operation and its undo action."""
 
     names: tuple[tuple[Directory, str], ...]
     undo: Callable[[], None]
 
 
 class Disk:
-    """One drive's disk. `rng` decides what a power-off leaves; the hooks make it fail."""
+    """One drive's file system. `rng` decides what survives a power-off, and `before` injects errors."""
 
     def __init__(self, path: str, rng: random.Random, numbers: Iterator[int]) -> None:
         self.path = path
@@ -74,14 +72,13 @@ class Disk:
         self.size_bytes = 1 << 34
         self.used_bytes = 1 << 30
         self.full = False
-        self.direct_writes = 0  # which a power-off treats like all others: the device has a cache
+        self.direct_writes = 0  # a power-off can lose these too, because the device has a cache
         # Called before each operation that touches the disk; may raise OSError.
         self.before: Callable[[str, str], None] = lambda operation, path: None
         self.lost: dict[str, int] = {"kept": 0, "lost": 0, "torn": 0}
         self._changes: list[_Change] = []
         self._touched: dict[Inode, None] = {}
 
-    # ---- names -----------------------------------------------------------------------------------
     def find(self, path: str) -> Inode | Directory:
         place: Inode | Directory = self.root
         for name in self.names_in(path):
@@ -114,7 +111,6 @@ class Disk:
             raise _fail(errno.ENOTDIR, path)
         return found
 
-    # ---- changes ---------------------------------------------------------------------------------
     def link(self, directory: Directory, name: str, what: Inode | Directory) -> None:
         directory.names[name] = what
         undo = lambda: directory.names.pop(name, None)  # noqa: E731
@@ -163,7 +159,7 @@ class Disk:
         self._touched.pop(inode, None)
 
     def sync_directory(self, directory: Directory) -> None:
-        """What happened in this directory is durable, and so is what it stands on."""
+        """Makes a directory's changes durable, along with the changes that they depend on."""
         kept: list[_Change] = []
         wanted: set[tuple[int, str]] = set()
         for change in reversed(self._changes):
@@ -174,9 +170,8 @@ class Disk:
                 kept.append(change)
         self._changes = kept[::-1]
 
-    # ---- power -----------------------------------------------------------------------------------
     def power_off(self) -> None:
-        """What was not synced is kept, lost or torn."""
+        """Keeps, loses or tears each unsynced change."""
         broken: set[tuple[int, str]] = set()
         undone: list[_Change] = []
         for change in self._changes:
@@ -217,7 +212,7 @@ class Disk:
         inode.writes.clear()
 
     def files(self) -> list[tuple[str, Inode]]:
-        """Every file with its path below the disk, in order."""
+        """Returns all files with their relative paths, sorted."""
         found: list[tuple[str, Inode]] = []
 
         def walk(prefix: str, directory: Directory) -> None:
@@ -240,7 +235,7 @@ class _Open:
 
 
 class FileSystem:
-    """Disks by the path they are mounted at (/node/drive), and the descriptors that are open on them."""
+    """The disks by mount path (/node/drive), and the open descriptors."""
 
     def __init__(self) -> None:
         self.disks: dict[str, Disk] = {}
@@ -292,7 +287,6 @@ class SimOs:
         opened.disk.before(operation, opened.path)
         return opened
 
-    # ---- descriptors -----------------------------------------------------------------------------
     def open(self, path: str, flags: int, _mode: int = 0) -> int:
         disk = self._at("open", path)
         try:
@@ -365,9 +359,8 @@ class SimOs:
         return done
 
     def posix_fadvise(self, *_: Any) -> None:
-        """The cache is not what is simulated."""
+        """Does nothing: the page cache is not simulated."""
 
-    # ---- paths -----------------------------------------------------------------------------------
     def stat(self, path: str) -> Any:
         return _stat(self._at("stat", path).find(path))
 
@@ -420,7 +413,7 @@ class SimOs:
 
 
 class SimOpen:
-    """`open` of whole files, for reading and writing."""
+    """Implements `open` for files that are read or written in one call."""
 
     def __init__(self, system: SimOs, files: FileSystem) -> None:
         self._os = system
@@ -455,7 +448,7 @@ class _WholeFile:
         return self._descriptor
 
     def read(self, size: int = 1 << 40) -> bytes:
-        """Its beginning; nobody reads on."""
+        """Reads from the start of the file."""
         return self._os.pread(self._descriptor, size, 0)
 
     def write(self, data: bytes) -> None:

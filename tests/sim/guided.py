@@ -1,13 +1,12 @@
-"""Situations that storms hardly ever meet, led to on purpose: the model's shortest counterexamples, on whole nodes.
+"""Scripted fault sequences that random runs rarely hit: the model's shortest counterexamples, on complete nodes.
 
-Each is one key, one or two writers and a wire or a power-off that comes at the right moment. With every rule in place
-clients notice nothing; without the rule that a situation is about they do (tests/sim/test_sim_controls.py).
-
-    late commit        a reader completes a write whose own commits are still under way; the key moves on; they come
-    late and forgotten the same, and the drives that it comes to were opened anew since they took it
-    late behind fence  a write is proved dead while commits of it are under way; they come
-    late repair        an object is deleted and its tombstone collected while a repair of it is under way; it comes
-    two half writes    two writes reach a few drives each, and none of them is completed
+Each uses one key and one or two writers. Clients see an anomaly only if the relevant rule is switched off (see
+tests/sim/test_sim_controls.py).
+- late commit: a reader completes a write whose commits are delayed; the key changes; the commits arrive.
+- late and forgotten: the same, but the drives restart before the commits arrive.
+- late behind fence: a write is aborted while its commits are delayed; they arrive.
+- late repair: an object is deleted and its tombstone collected while a repair is delayed; it arrives.
+- two half writes: two writes each reach a few drives, and neither is completed.
 """
 
 from __future__ import annotations
@@ -30,25 +29,27 @@ if TYPE_CHECKING:
     from tests.sim.scenario import Workload
     from tests.sim.world import World
 
-LATE_S = 1.2  # behind everything that the others do meanwhile, and before a commit's bound
-LATER_S = 1.9  # drives are open again by then, and their nodes are not taken for dead yet
+LATE_S = 1.2  # after the other requests, but within the commit timeout
+LATER_S = 1.9  # after the drives have restarted, but before their nodes are declared offline
 KEY = "key00"
 
 
 async def late_commit(work: Workload, *, forgotten: bool = False) -> None:
     world = work.world
-    await asyncio.sleep(DRIVE_RECALL_S)  # until drives are sure of what they never took
+    await asyncio.sleep(DRIVE_RECALL_S)  # until drives can rule out having accepted a commit
     await work.write("first", 3, KEY)
     await asyncio.sleep(2)
     with _late(world, 3, (1, 2), LATER_S if forgotten else LATE_S):
         late = asyncio.ensure_future(work.write("late", 3, KEY))
         await asyncio.sleep(0.02)
         await work.read("reader", 4, KEY)
-        await work.read("reader", 2, KEY)  # first asks those that the commit has not reached
+        # First queries the drives that the commit has not reached.
+        await work.read("reader", 2, KEY)
         async with _without_locks(world):
             await work.delete("other", 4, KEY)
         if forgotten:
-            await asyncio.sleep(DRIVE_LAZY_SYNC_S + 0.1)  # what was let go is gone for good
+            # Until the superseded version is durably gone.
+            await asyncio.sleep(DRIVE_LAZY_SYNC_S + 0.1)
             for drive in (*world.boxes[1].drives, *world.boxes[2].drives):
                 assert drive.process is not None
                 drive.process.restart()
@@ -77,7 +78,7 @@ async def late_behind_fence(work: Workload) -> None:
 
 async def late_repair(work: Workload) -> None:
     world = work.world
-    await asyncio.sleep(2)  # the bucket is decided everywhere
+    await asyncio.sleep(2)  # until the bucket is committed on all drives
     world.power_off(4)
     await asyncio.sleep(4)
     await work.write("first", 1, KEY)
@@ -120,7 +121,6 @@ GUIDED: dict[str, Callable[[Workload], Awaitable[None]]] = {
 }
 
 
-# ---- means ------------------------------------------------------------------------------------------
 def _catalog_key() -> bytes:
     return records.catalog_key("bucket", KEY)
 
@@ -129,7 +129,7 @@ def _catalog_key() -> bytes:
 def _late(
     world: World, source: int, targets: tuple[int, ...], late_s: float = LATE_S
 ) -> Iterator[None]:
-    """What `source` sends to `targets` comes later."""
+    """Delays the messages from `source` to `targets`."""
     pairs = [(world.names[source - 1], world.names[target - 1]) for target in targets]
     world.network.clog.update(dict.fromkeys(pairs, late_s))
     yield
@@ -139,7 +139,7 @@ def _late(
 
 @contextlib.contextmanager
 def _full(*drives: SimDrive) -> Iterator[None]:
-    """No room for a new version there, so that fewer drives take it than it takes to read it."""
+    """Makes the drives full, so that too few drives accept a new version for it to be readable."""
     for drive in drives:
         drive.disk.full = True
     yield
@@ -149,7 +149,7 @@ def _full(*drives: SimDrive) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _dark_at_commit(world: World, writer: int, numbers: tuple[int, ...]) -> Iterator[None]:
-    """The others lose power while the writer's first commit is on its way to them."""
+    """Powers off the nodes `numbers` while the writer's first commit is in flight."""
 
     def cut(number: int, _drive: SimDrive, frame: bytes) -> None:
         if number == writer and operation_of(frame[16:]) == drive_ops.Commit.__name__:
@@ -164,7 +164,7 @@ def _dark_at_commit(world: World, writer: int, numbers: tuple[int, ...]) -> Iter
 
 @contextlib.asynccontextmanager
 async def _without_locks(world: World) -> AsyncIterator[None]:
-    """Every lock of an object is taken away as soon as it is there: locks only order writers."""
+    """Keeps force-releasing all object locks. Safety must not depend on them."""
 
     async def again_and_again() -> None:
         while True:

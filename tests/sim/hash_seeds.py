@@ -1,4 +1,4 @@
-"""A run in a process of its own, where sets and dictionaries of names have another order."""
+"""Runs code in a subprocess with another PYTHONHASHSEED, which changes the iteration order of sets."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def printed_under(hash_seed: str, code: str) -> str:
-    """What the code prints there."""
+    """Returns the output of `code`."""
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(ROOT)}
     done = subprocess.run(
         [sys.executable, "-c", code],

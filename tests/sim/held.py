@@ -1,4 +1,4 @@
-"""What the nodes of a simulated world hold for requests: at rest it is nothing beyond what it was before."""
+"""Counts the resources that simulated nodes hold for requests, to detect leaks."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from tests.sim.world import Box, World
 
-_OWN_BUSINESS = frozenset({"job", "admin"})  # of the guard's paths: work that no request asked for
+_OWN_BUSINESS = frozenset({"job", "admin"})  # guard paths whose work belongs to no request
 
 
 def held(world: World) -> Counter[str]:
-    """Locks, buffers, places, streams and tasks of every node, by name."""
+    """Returns the locks, buffers, permits, streams and tasks of every node, by name."""
     found: Counter[str] = Counter()
     for box in world.boxes.values():
         if box.node is not None and box.life is not None:

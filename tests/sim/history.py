@@ -1,12 +1,10 @@
-"""Recorded requests, and what they have to have in common: for each key one order explains them all.
+"""Checks that the recorded requests to each key are linearizable.
 
-Theory of operation. Every value written is unique, and a read names the value it saw (0: absent). The
-checker walks the invocations and answers of one key in the order of time, with the set of all
-configurations that are still possible: the value, and which requests under way have taken effect. When a
-request is answered, every configuration in which it cannot have taken effect by then is dropped; none
-left means that no order explains what clients were told. A request whose outcome its client never
-learned may take effect at any time after it began, or never: so a value that is seen and then gone, an
-acknowledged write that is lost, and a value that comes back are all the same finding.
+Every written value is unique, and a read records the value that it saw (0: absent). The checker visits a key's
+invocations and responses in time order and keeps all possible configurations: the value, and which requests in
+flight have taken effect. A response drops the configurations in which its request cannot have taken effect yet. If
+none is left, the history is not linearizable. A request with an unknown outcome may take effect at any time after
+its start, or never.
 """
 
 from __future__ import annotations
@@ -19,7 +17,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 ABSENT = 0
-MOST_STEPS = 200_000  # configurations looked at, for one key
+MOST_STEPS = 200_000  # configurations examined per key
 
 
 class Kind(enum.StrEnum):
@@ -58,7 +56,7 @@ class Operation:
 
 
 def applied(operation: Operation, state: int) -> int | None:
-    """The state after it took effect in `state`; None: it cannot have done what it did."""
+    """Returns the state after the operation, or None if its result is impossible in `state`."""
     kind, outcome = operation.kind, operation.outcome
     if kind is Kind.READ:
         return state if state == operation.value else None
@@ -74,7 +72,7 @@ def applied(operation: Operation, state: int) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """`fine` None: too many possibilities to tell."""
+    """The result of a check. `fine` is None if the search was too large."""
 
     fine: bool | None
     story: tuple[str, ...] = ()
@@ -82,10 +80,10 @@ class Verdict:
 
 @dataclass(frozen=True, slots=True)
 class _Configuration:
-    """`done`: answered requests that have taken effect; `used`: those of unknown outcome that have.
+    """A possible state. `done` has the completed requests that took effect, `used` those with unknown outcome.
 
-    Of requests of unknown outcome that are all alike (deletes; writes whose value nobody saw) only the
-    number counts: the oldest go first.
+    Equivalent requests with unknown outcome (deletes, and writes that were never read) are only counted, in
+    `alike`.
     """
 
     state: int
@@ -94,23 +92,23 @@ class _Configuration:
     alike: tuple[int, ...]
 
     def leaves_more(self, other: _Configuration) -> bool:
-        """Whether whatever may still happen after `other` may happen after this one as well."""
+        """Returns whether every continuation of `other` is also possible after this configuration."""
         return self.used <= other.used and all(
             mine <= its for mine, its in zip(self.alike, other.alike, strict=True)
         )
 
 
-_UNSEEN = -1  # the value of any write that nobody saw
+_UNSEEN = -1  # stands for any value that was never read
 
 
 class _Search:
-    """The walk over one key's events."""
+    """Tracks the possible configurations through one key's events."""
 
     def __init__(self, operations: Sequence[Operation]) -> None:
         self.operations = operations
-        self.certain: list[int] = []  # answered in the end, under way now
-        self.open: list[int] = []  # of unknown outcome, begun
-        self.alike = [0, 0]  # begun: deletes, writes that nobody saw
+        self.certain: list[int] = []  # in flight, with a known outcome
+        self.open: list[int] = []  # started, with an unknown outcome
+        self.alike = [0, 0]  # started deletes and never-read writes
         self.possible = {_Configuration(ABSENT, frozenset(), frozenset(), (0, 0))}
         self.steps = 0
 
@@ -126,7 +124,7 @@ class _Search:
             self.open.append(number)
 
     def end(self, number: int) -> bool | None:
-        """The request was answered; -> whether that can be (None: too many possibilities)."""
+        """Records a response. Returns whether it is possible, or None if the search is too large."""
         reached = self._closure()
         if reached is None:
             return None
@@ -157,7 +155,7 @@ class _Search:
         return {each for alike in reached.values() for each in alike}
 
     def _observed(self, each: _Configuration) -> _Configuration:
-        """What changes nothing takes effect as soon as it can: that takes nothing from the others."""
+        """Applies reads and refused writes as early as possible, which excludes no other order."""
         seen = [
             number
             for number in self.certain
@@ -198,7 +196,7 @@ def _changes_nothing(operation: Operation) -> bool:
 
 
 def _best(group: list[_Configuration]) -> list[_Configuration]:
-    """Without those that leave less than another of the same value."""
+    """Drops the configurations that another one subsumes."""
     kept: list[_Configuration] = []
     for each in sorted(group, key=lambda c: (len(c.used), sum(c.alike))):
         if not any(other.leaves_more(each) for other in kept):
@@ -207,7 +205,7 @@ def _best(group: list[_Configuration]) -> list[_Configuration]:
 
 
 def linearizable(operations: Iterable[Operation]) -> Verdict:
-    """Whether one order of the requests to one key, beginning with absent, explains every answer."""
+    """Checks whether some order of the requests to an initially absent key explains every response."""
     mine = _worth_a_look(sorted(operations, key=lambda o: (o.start, o.end)))
     events = sorted(
         [(o.start, 0, n) for n, o in enumerate(mine)]
@@ -227,7 +225,7 @@ def linearizable(operations: Iterable[Operation]) -> Verdict:
 
 
 def _worth_a_look(operations: list[Operation]) -> list[Operation]:
-    """Without what nobody can have noticed; unknown writes that nobody saw become alike."""
+    """Drops unobservable operations, and makes unknown writes that were never read equivalent."""
     seen = {o.value for o in operations if o.kind is Kind.READ}
     seen |= {o.expected for o in operations if o.kind is Kind.REPLACE}
     noticed = any(o.outcome is Outcome.REFUSED for o in operations)
@@ -250,15 +248,14 @@ def _story(operations: Sequence[Operation], number: int) -> tuple[str, ...]:
     return (f"no order explains: {culprit}", *(f"  {o}" for o in near[-25:]))
 
 
-# ---- values -----------------------------------------------------------------------------------------
 def body_of(key: str, value: int, size: int) -> bytes:
-    """The one right body of a value: it names itself, and is not periodic."""
+    """Returns the self-describing, non-periodic body of a value."""
     head = f"{key} {value} {size}\n".encode()
     return head + random.Random(head).randbytes(size)
 
 
 def value_of(key: str, body: bytes) -> int:
-    """The value that a body is, bit by bit; ValueError when it is none of this key."""
+    """Returns the value of a body. Raises `ValueError` if it is damaged or belongs to another key."""
     head, _, _ = body.partition(b"\n")
     name, value, size = head.decode("utf-8", "replace").rsplit(" ", 2)
     if name != key:

@@ -1,12 +1,10 @@
-"""Virtual time: an event loop on which nothing waits, and lives that can be frozen or end between two steps.
+"""A deterministic event loop in virtual time, with simulated processes that can freeze or end at any step.
 
-Theory of operation. A handle belongs to the Life that is in its context. The loop runs ready handles in
-order; when none is ready, time jumps to the next timer. A handle of a frozen life is held until it thaws,
-one of a life that has ended never runs again: no `finally`, no callback, as when power fails. Nothing
-scheduled at all is a Deadlock. Descriptors, executors and other threads do not exist here: they raise.
+A handle belongs to the `SimProcess` in its context. When no handle is ready, time jumps to the next timer. A frozen
+process's handles wait until it thaws. Those of an ended process never run, not even `finally` blocks, as after a
+power-off. Descriptors, executors and threads raise errors.
 
-The order of everything follows from the seed alone: tasks hash by a number, so that a set of tasks is
-walked in the order of a run and not of addresses, and the collector of cycles is off while a seed runs.
+Only the seed determines the order: tasks hash by a serial number, and garbage collection is off during a run.
 """
 
 from __future__ import annotations
@@ -21,22 +19,22 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 START_S = 1000.0
-# So many handles without time going on is a loop that spins, not work.
+# This many handles without time advancing indicate a busy loop.
 SPIN = 3_000_000
 
 _life: contextvars.ContextVar[Life | None] = contextvars.ContextVar("life", default=None)
 
 
 class Deadlock(RuntimeError):
-    """Nothing is scheduled: whoever waits now waits for ever."""
+    """Nothing is scheduled, so all tasks would wait forever."""
 
 
 class Spinning(RuntimeError):
-    """Time stands still while handles go on."""
+    """Handles keep running without time advancing."""
 
 
 class Life:
-    """One run of a process: what it schedules runs while it is alive and not frozen."""
+    """One run of a process. Its handles run only while it is alive and not frozen."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -44,14 +42,14 @@ class Life:
         self.frozen = False
         self.running = True
         self.held: list[asyncio.Handle] = []
-        # Never run and never freed before the end, so that no destructor runs at a time of its own.
+        # Kept until the simulation ends, so that no destructor runs at an arbitrary time.
         self.dropped: list[asyncio.Handle] = []
         self.tasks: dict[asyncio.Task[Any], None] = {}
         self.context = contextvars.copy_context()
         self.context.run(_life.set, self)
 
     def end(self) -> None:
-        """At once: nothing of it runs any more."""
+        """Ends the process immediately."""
         self.alive = self.running = False
         self.dropped += self.held
         self.held = []
@@ -70,7 +68,7 @@ class Life:
             loop.again(held)
 
     def spawn(self, work: Coroutine[Any, Any, T], name: str = "") -> asyncio.Task[T]:
-        """A task of this life."""
+        """Creates a task in this process."""
         loop = asyncio.get_running_loop()
         context = self.context.copy()
         return loop.create_task(work, name=name or None, context=context)
@@ -84,12 +82,12 @@ class Life:
 
 
 def current_life() -> Life | None:
-    """Whose code is running."""
+    """Returns the process whose code is running."""
     return _life.get()
 
 
 class SimTask(asyncio.Task):  # type: ignore[type-arg]
-    """A task whose place in a set depends on when it was made."""
+    """A task whose hash is its creation order."""
 
     numbers = itertools.count(1)
 
@@ -107,7 +105,7 @@ class SimTask(asyncio.Task):  # type: ignore[type-arg]
 
 
 class SimLoop(asyncio.BaseEventLoop):
-    """See the module. `steps` counts handles run; `trace(life name, what)` may be set to see each."""
+    """The event loop. `steps` counts the handles run, and `problems` collects unhandled exceptions."""
 
     _ready: Any
     _scheduled: Any
@@ -124,7 +122,7 @@ class SimLoop(asyncio.BaseEventLoop):
         return self._now
 
     def again(self, handles: list[asyncio.Handle]) -> None:
-        """What was held is run now, in its old order."""
+        """Queues the handles of a thawed process in their original order."""
         self._ready.extend(handles)
 
     def create_task(  # type: ignore[override]
@@ -145,7 +143,6 @@ class SimLoop(asyncio.BaseEventLoop):
             task.add_done_callback(life.tasks.pop)
         return task
 
-    # ---- handles: the same as the base class does, without what a simulation has no use for -------------
     def call_soon(  # type: ignore[override]
         self,
         callback: Callable[..., object],
@@ -165,7 +162,7 @@ class SimLoop(asyncio.BaseEventLoop):
     ) -> asyncio.TimerHandle:
         timer = asyncio.TimerHandle(when, callback, arguments, self, context)
         self._timers += 1
-        # What compares two tuples is not Python code; of two timers for one moment the first goes first.
+        # Tuples compare in C, and the counter keeps timers with equal times in FIFO order.
         heapq.heappush(self._scheduled, (when, self._timers, timer))
         timer._scheduled = True  # type: ignore[attr-defined]
         return timer
@@ -224,7 +221,6 @@ class SimLoop(asyncio.BaseEventLoop):
             scheduled[:] = kept
             self._timer_cancelled_count = 0
 
-    # ---- what there is not ---------------------------------------------------------------------------
     def call_soon_threadsafe(self, *_: Any, **__: Any) -> Any:
         raise RuntimeError("no other thread in a simulation")
 
@@ -239,7 +235,7 @@ class SimLoop(asyncio.BaseEventLoop):
 
 
 def run(main: Coroutine[Any, Any, T]) -> tuple[T, SimLoop]:
-    """Runs `main` to its end in virtual time; -> its result and the loop, whose `problems` nobody looked at."""
+    """Runs `main` in virtual time. Returns its result and the loop, whose `problems` the caller must check."""
     loop = SimLoop()
     asyncio.set_event_loop(loop)
     try:

@@ -1,8 +1,7 @@
-"""What is done to the cluster: each nemesis does its harm, waits, and takes it back.
+"""The faults of the simulation. Each nemesis injects one fault, waits, and removes it.
 
-The atlas keeps what is destroyed for good (a wiped drive, rotten bytes) within what the geometry promises: at
-most one drive's worth, and only while every object has all its shards. Everything else may be combined
-at will: a power-off loses only what was not synced, and no number of them may break a promise.
+Permanent damage (wipe, rollback, corruption) happens at most once per run, on one node, and only while the cluster
+is healthy. All other faults combine freely: a power-off loses only unsynced data and must never break a guarantee.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ Nemesis = Callable[["Harm"], Awaitable[None]]
 
 
 class Harm:
-    """One seed's nemeses at work. `rng` is theirs alone."""
+    """The state and random generator that the nemeses of one run share."""
 
     def __init__(self, world: World, rng: Random) -> None:
         self.world = world
@@ -60,7 +59,7 @@ class Harm:
             self.world.power_on(number)
 
     def heal(self) -> None:
-        """Takes back whatever is still there."""
+        """Removes all remaining faults."""
         world = self.world
         world.on_verb = lambda number, drive, frame: None
         world.network.on_message = lambda source, target: None
@@ -83,7 +82,6 @@ def _well(drive: SimDrive) -> None:
         drive.process.life.thaw()
 
 
-# ---- power ----------------------------------------------------------------------------------------------
 async def one_dark(harm: Harm) -> None:
     number = harm.node()
     harm.cut_power(number)
@@ -122,7 +120,7 @@ async def all_dark(harm: Harm) -> None:
 
 
 async def dark_at_a_step(harm: Harm) -> None:
-    """In the middle of something: before the k-th verb or message of a node from now."""
+    """Cuts the power before a node's k-th next drive operation or message."""
     number, left = harm.node(), harm.rng.randrange(1, 300)
     of_verbs = harm.rng.random() < 0.5
     name, world = harm.name(number), harm.world
@@ -149,9 +147,7 @@ async def killed(harm: Harm) -> None:
     await harm.pause(1, 4)
 
 
-# ---- processes ------------------------------------------------------------------------------------------
 async def killed_workers(harm: Harm) -> None:
-    """Of nodes whose clients several processes serve."""
     for _ in range(harm.rng.randrange(1, 6)):
         harm.world.kill_worker(harm.node())
         await harm.pause(0, 2)
@@ -165,7 +161,7 @@ async def frozen(harm: Harm) -> None:
 
 
 async def frozen_lock_holder(harm: Harm) -> None:
-    """A node stands still with its commit under way, while its lease passes and others go on."""
+    """Freezes a node in the middle of a commit, while its lease expires and other writers continue."""
     number, world = harm.node(), harm.world
     armed = True
 
@@ -174,7 +170,7 @@ async def frozen_lock_holder(harm: Harm) -> None:
         if armed and n == number and operation_of(frame[16:]) == drive_ops.Commit.__name__:
             armed = False
             world.freeze(number)
-            # Long enough to be passed over; now and then so short that its links still stand.
+            # Long enough for others to proceed, and sometimes short enough for its links to survive.
             short = harm.rng.random() < 0.6
             for_s = harm.rng.uniform(1.5, 2.6) if short else harm.rng.uniform(3, 15)
             world.life.after(for_s, world.thaw, number)
@@ -186,9 +182,9 @@ async def frozen_lock_holder(harm: Harm) -> None:
 
 
 async def locks_let_go(harm: Harm) -> None:
-    """Somebody takes every lock away again and again, while links lag: writers meet at the drives.
+    """Keeps force-releasing all locks while links lag, so that writers collide at the drives.
 
-    Safety rests on the base check and the fence at the drives, never on a lock; this holds it to that.
+    Safety must rest on the drives' base check and fence, never on a lock.
     """
     world, network = harm.world, harm.world.network
     harm.note("locks let go", "every one, for a while")
@@ -207,7 +203,7 @@ async def locks_let_go(harm: Harm) -> None:
 
 
 async def late_commits(harm: Harm) -> None:
-    """What one node sends to some others comes late, and no lock keeps its rivals away meanwhile."""
+    """Delays one node's messages to some others, while no lock keeps competing writers out."""
     world, network = harm.world, harm.world.network
     number = harm.node()
     late = harm.rng.sample(harm.others(number), harm.rng.randrange(1, 4))
@@ -225,7 +221,7 @@ async def late_commits(harm: Harm) -> None:
 
 
 def let_go(world: World, number: int) -> None:
-    """One node tells its lock server to forget every lock of an object."""
+    """Force-releases all object locks on one node's lock server."""
     locks = world.engine(number).locks
     for entry in locks.table.snapshot(world.now):
         if entry.resource.startswith("object:bucket/"):
@@ -245,7 +241,6 @@ async def clock_jump(harm: Harm) -> None:
     harm.world.boxes[number].wall_offset_s = 0.0
 
 
-# ---- the wire -------------------------------------------------------------------------------------------
 def _between(harm: Harm, number: int, other: int, *, both: bool = True) -> list[tuple[str, str]]:
     a, b = harm.name(number), harm.name(other)
     return [(a, b), (b, a)] if both else [(a, b)]
@@ -256,7 +251,7 @@ async def isolated(harm: Harm) -> None:
 
 
 async def isolated_for_long(harm: Harm) -> None:
-    """Beyond every lease: whoever believes in a lock then is wrong."""
+    """Isolates a node for longer than any lease."""
     await _isolate(harm, 12, 18)
 
 
@@ -272,7 +267,7 @@ async def _isolate(harm: Harm, low_s: float, high_s: float) -> None:
 
 
 async def one_way(harm: Harm) -> None:
-    """Some links carry nothing one way."""
+    """Blocks some links in one direction."""
     pairs: list[tuple[str, str]] = []
     for _ in range(harm.rng.randrange(1, 5)):
         first, second = harm.rng.sample(list(harm.world.boxes), 2)
@@ -305,7 +300,7 @@ async def broken_connections(harm: Harm) -> None:
 
 
 async def swizzle(harm: Harm) -> None:
-    """Nodes are cut off one after the other and come back in another order."""
+    """Isolates nodes one after the other, and reconnects them in another order."""
     chosen = harm.rng.sample(list(harm.world.boxes), harm.rng.randrange(2, 5))
     harm.note("swizzle", " ".join(map(harm.name, chosen)))
     network = harm.world.network
@@ -321,7 +316,6 @@ async def swizzle(harm: Harm) -> None:
         await harm.pause(0, 2)
 
 
-# ---- drives ---------------------------------------------------------------------------------------------
 def _drive(harm: Harm) -> SimDrive:
     return harm.rng.choice(harm.world.boxes[harm.node()].drives)
 
@@ -347,7 +341,7 @@ async def hung_drive(harm: Harm) -> None:
 
 
 async def failing_drive(harm: Harm) -> None:
-    """Syncs, or everything, fail for a while: the drive is condemned, and comes back when checked."""
+    """Fails a drive's syncs, writes or reads for a while. The drive is failed until a check succeeds."""
     drive = _drive(harm)
     only = harm.rng.choice(("fsync", "write", "read"))
     harm.note("failing drive", f"{drive.path} {only}")
@@ -362,7 +356,7 @@ async def failing_drive(harm: Harm) -> None:
 
 
 async def full_drive(harm: Harm) -> None:
-    """One drive, or all drives of a node, have no room."""
+    """Fills one drive or all drives of a node."""
     drives = harm.world.boxes[harm.node()].drives
     chosen = drives if harm.rng.random() < 0.3 else [harm.rng.choice(drives)]
     harm.note("full drive", " ".join(drive.path for drive in chosen))
@@ -374,7 +368,7 @@ async def full_drive(harm: Harm) -> None:
 
 
 async def wiped_drive(harm: Harm) -> None:
-    """A drive is replaced by an empty one while its node is off. Only on a whole cluster, only once."""
+    """Replaces a drive with an empty one while its node is off."""
     if harm.destroyed or harm.world.unrest():
         return
     number = harm.node()
@@ -389,7 +383,7 @@ async def wiped_drive(harm: Harm) -> None:
 
 
 async def older_copy(harm: Harm) -> None:
-    """A drive, or all of a node, is put back as it was some seconds before. Only on a whole cluster, only once."""
+    """Rolls back one drive or all drives of a node by some seconds."""
     if harm.destroyed or harm.world.unrest():
         return
     number = harm.node()
@@ -408,7 +402,7 @@ async def older_copy(harm: Harm) -> None:
 
 
 async def rotten_bytes(harm: Harm) -> None:
-    """Bits flip in one drive's shard files and inline shards. Only on a whole cluster, only once."""
+    """Flips bits in one drive's shard files and inline shards."""
     if harm.destroyed or harm.world.unrest():
         return
     drive = _drive(harm)
@@ -419,7 +413,7 @@ async def rotten_bytes(harm: Harm) -> None:
 
 
 def rot_files(disk: Disk, rng: Random) -> int:
-    """Flips one bit in half of a disk's shard files; -> how many."""
+    """Flips one bit in about half of a disk's shard files. Returns their number."""
     count = 0
     for path, inode in disk.files():
         if path.startswith("shards/") and inode.data and rng.random() < 0.5:

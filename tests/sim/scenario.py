@@ -1,12 +1,12 @@
-"""One seed: clients at work, nemeses at theirs, then calm, and everything is held to the promises.
+"""Runs one seed: a client workload under random faults, then recovery and verification.
 
-    calm start      four nodes form, a bucket is made
-    storm           clients put, get, delete, list, put on conditions and in parts; one nemesis follows the other
-    calm            faults off; within CALM_S nothing is undecided, queued or broken, every object has all shards
-    reading         every key is read from every node, the listing shows what gets show
+1. Four nodes bootstrap, and a bucket is created.
+2. In the fault phase ("storm"), clients send a mix of requests while nemeses inject faults.
+3. Faults stop. Within `CALM_S` the cluster must be healthy and every object fully redundant.
+4. Every key is read from every node, and the listings must agree.
 
-Checked: every key's history has one order (tests.sim.history), bodies are right bit by bit, no request
-outlives its bound, no error is an internal one, and what `World.unrest` and the census say after the storm.
+Every key's history must be linearizable (tests.sim.history), bodies must be exact, and no request may exceed its
+timeout or fail with an internal error.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from tests.sim.world import World, simulate
 BUCKET = "bucket"
 CALM_S = 240.0
 XML = "{http://s3.amazonaws.com/doc/2006-03-01/}"
-# What a request may take, by kind: its row in node.guard.policy (bodies: limits.TRANSFER_BASE_S), and a bit.
+# The timeouts of node.guard.policy (for bodies, limits.TRANSFER_BASE_S), plus some slack.
 BOUND_S = {
     "get": 16.0,
     "head": 16.0,
@@ -55,12 +55,12 @@ BOUND_S = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """How hard a seed is driven. `nemeses`: names of NEMESES, None: all of them."""
+    """The workload and faults of a run. `nemeses` are keys of `NEMESES`; None selects all."""
 
     storm_s: float = 45.0
     clients: int = 13
     keys: int = 10
-    pace_s: float = 0.2  # a client's pause between two requests, on average
+    pace_s: float = 0.2  # mean pause between a client's requests
     large: float = 0.04  # share of objects with shard files
     mix: tuple[tuple[str, float], ...] = (
         ("get", 35),
@@ -73,17 +73,17 @@ class Plan:
         ("list", 3),
     )
     nemeses: tuple[str, ...] | None = None
-    without: str = ""  # a rule of tests.sim.switches that does not hold during the storm
-    collect: bool = False  # let tombstones go as early as the protocol allows
-    guided: str = ""  # one of tests.sim.guided.GUIDED in place of the storm
-    workers: int = 1  # processes of each node that serve its clients
-    calm: bool = True  # hold it to full redundancy afterwards
-    calm_s: float = CALM_S  # which has to be there by then
+    without: str = ""  # a rule of tests.sim.switches to switch off
+    collect: bool = False  # collect tombstones as early as the protocol allows
+    guided: str = ""  # a key of tests.sim.guided.GUIDED, run instead of random faults
+    workers: int = 1  # worker processes per node
+    calm: bool = True
+    calm_s: float = CALM_S  # time allowed for recovery
 
 
 @dataclass(slots=True, kw_only=True)
 class Result:
-    """What one seed gave."""
+    """The result of one seed."""
 
     seed: int
     anomalies: list[str]
@@ -100,7 +100,7 @@ class Result:
 
 
 class Workload:
-    """The clients, and what they were told."""
+    """The clients and the history of their requests."""
 
     def __init__(self, world: World, plan: Plan) -> None:
         self.world, self.plan = world, plan
@@ -112,7 +112,6 @@ class Workload:
         self.values = 0
         self.storming = True
 
-    # ---- clients -----------------------------------------------------------------------------------
     async def client(self, name: str) -> None:
         rng = Random(f"{self.world.seed}/{name}")
         home = rng.randrange(1, len(self.world.boxes) + 1)
@@ -153,7 +152,7 @@ class Workload:
         return self.values
 
     async def send(self, kind: str, node: int, method: str, path: str, **options: object) -> Answer:
-        """One request, held to its bound where its node was well all the time."""
+        """Sends a request, and checks its timeout if the node ran throughout."""
         world = self.world
         box = world.boxes[node]
         life, frozen, began = box.life, world.faults["freeze"], world.now
@@ -170,7 +169,6 @@ class Workload:
             self.failed[kind] += 1
         return answer
 
-    # ---- requests ----------------------------------------------------------------------------------
     async def read(self, name: str, node: int, key: str) -> Answer:
         operation = self.begin(key, Kind.READ, name)
         answer = await self.send("get", node, "GET", f"/{key}")
@@ -186,7 +184,7 @@ class Workload:
         return answer
 
     async def head(self, name: str, node: int, key: str) -> None:
-        """Reads the version by its ETag alone."""
+        """Identifies the version by its ETag."""
         operation = self.begin(key, Kind.READ, name)
         answer = await self.send("head", node, "HEAD", f"/{key}")
         if answer.status == 200:
@@ -216,7 +214,7 @@ class Workload:
         etag: str = "",
         expected: int = ABSENT,
     ) -> None:
-        """A new value; a REPLACE names the ETag it replaces, and the value `expected` that has it."""
+        """Writes a new value. A REPLACE needs the current `etag` and the `expected` value that has it."""
         value = self.new_value()
         conditions = {Kind.CREATE: {"if-none-match": "*"}, Kind.REPLACE: {"if-match": etag}}
         operation = self.begin(key, kind, name, value)
@@ -233,7 +231,7 @@ class Workload:
             self._not_done(operation, answer)
 
     def _not_done(self, operation: Operation, answer: Answer) -> None:
-        """Refused before anything was done, for a reason that a nemesis explains."""
+        """Drops a rejected request from the history. Only clock skew justifies the rejection."""
         self.history[operation.key].remove(operation)
         if answer.code != "RequestTimeTooSkewed":
             self.world.wrong(f"{operation}: {answer.status} {answer.body[:300]!r}")
@@ -244,7 +242,7 @@ class Workload:
         return rng.choice((0, 10, 700, 4000, 30_000, 120_000))
 
     def _likely(self, rng: Random, key: str) -> tuple[str, int]:
-        """An ETag that the key has or had lately, and its value."""
+        """Returns a current or recent ETag of the key, and its value."""
         of = {value: etag for etag, value in self.etags.items()}
         recent = [o.value for o in self.history[key][-12:] if o.value in of]
         if not recent:
@@ -261,7 +259,7 @@ class Workload:
             self._not_done(operation, answer)
 
     async def multipart(self, name: str, node: int, key: str) -> None:
-        """An upload of one part. What is not answered is asked again, which is a write of its own."""
+        """Uploads one part. A completion that fails is retried, and counts as a separate write."""
         answer = await self.send("part", node, "POST", f"/{key}", query=[("uploads", "")])
         if answer.status != 200:
             return
@@ -289,7 +287,7 @@ class Workload:
                 self._ended(operation, Outcome.DONE)
                 return
             if first is not None and answer.code == "NoSuchUpload":
-                # So it was completed by the first request, and written over since.
+                # The first request completed it, and it was overwritten since.
                 self.history[key].remove(operation)
                 self._ended(first, Outcome.DONE)
                 return
@@ -299,7 +297,7 @@ class Workload:
                 first = operation
 
     async def listing(self, name: str, node: int) -> dict[str, str] | None:
-        """Every key of the bucket with its ETag, page by page; each is a read of its key."""
+        """Lists all keys with their ETags. The listing counts as a read of every key."""
         began = self.world.now
         found: dict[str, str] = {}
         token = ""
@@ -333,9 +331,8 @@ class Workload:
             )
         return found
 
-    # ---- after the storm ---------------------------------------------------------------------------
     async def read_everything(self) -> None:
-        """Every key from every node, and the listing from each."""
+        """Reads every key and the listing from every node."""
         for node in self.world.boxes:
             there = set()
             for key in self.history:
@@ -351,8 +348,11 @@ class Workload:
             if listed is None or set(listed) != there:
                 self.world.wrong(f"node {node} lists {listed}, gets show {sorted(there)}")
 
+    def has_violation(self) -> bool:
+        return any(linearizable(history).fine is False for history in self.history.values())
+
     def judge(self) -> tuple[int, int]:
-        """Checks every key's history; -> (histories, of these undetermined)."""
+        """Checks every key's history. Returns the number of histories and of undetermined ones."""
         undetermined = 0
         for key, history in self.history.items():
             verdict: Verdict = linearizable(history)
@@ -364,10 +364,10 @@ class Workload:
 
 
 async def storm(world: World, plan: Plan) -> None:
-    """One nemesis after the other, now and then two at once, until the time is over."""
+    """Runs random nemeses, at most two concurrently, for `plan.storm_s`."""
     rng = Random(f"{world.seed}/nemesis")
     harm = Harm(world, rng)
-    await harm.pause(1, 3)  # some acknowledged writes to lose
+    await harm.pause(1, 3)  # so that there are acknowledged writes to lose
     every = NEMESES if plan.workers == 1 else NEMESES | OF_WORKERS
     names = plan.nemeses if plan.nemeses is not None else tuple(every)
     if names:
@@ -413,7 +413,7 @@ async def _storm_and_calm(world: World, plan: Plan, work: Workload) -> None:
         work.storming = False
     else:
         await _storm(world, plan, work)
-    if plan.calm:
+    if not (plan.without and (world.anomalies or work.has_violation())):
         try:
             await world.settled(plan.calm_s)
         except TimeoutError as error:
@@ -437,7 +437,7 @@ async def _storm(world: World, plan: Plan, work: Workload) -> None:
 
 
 async def census(world: World) -> None:
-    """Every object has all its shards, and every drive was asked."""
+    """Checks with a redundancy scan of all drives that every object has all its shards."""
     engine = world.engine(1)
     taken = await world.on(1, engine.census.take(deadline=world.now + 60))
     if not taken.whole:
@@ -448,7 +448,7 @@ async def census(world: World) -> None:
 
 
 def run_seed(seed: int, plan: Plan | None = None) -> Result:
-    """Runs one seed; what breaks the run itself is an anomaly, too."""
+    """Runs one seed. An exception in the run counts as an anomaly."""
     plan = plan or Plan(workers=2 if seed % 4 == 3 else 1)
     result = Result(seed=seed, anomalies=[], story=[])
     kept: list[World] = []

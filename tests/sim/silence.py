@@ -1,12 +1,11 @@
-"""Calls that never answer: every way out of a node's own code, by name, for the simulated world.
+"""Records the outgoing calls of simulated nodes, and makes chosen ones hang.
 
-    peer    a method that a node asks of another (node.rpc.methods): its handler says nothing
-    stream  messages of one kind of wire stream (links, uploads, downloads): sent, never received
-    drive   a verb (node.protocol.drive_ops): the drive's process has it and says nothing
-    cpu     work handed to threads: never done
+- peer: an RPC method (node.rpc.methods) whose handler does not respond
+- stream: a kind of stream (link, upload, download) whose messages are never received
+- drive: a drive operation (node.protocol.drive_ops) that gets no response
+- cpu: thread pool work that never finishes
 
-What is silenced is kept. `speak` lets all of it go on, as late as that is: an answer that nobody waits for
-any more must do no harm either.
+`resume` lets all hung calls continue, because a late response must do no harm either.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ from tests.sim.world import SimCpu, World
 
 @dataclass(frozen=True, slots=True, order=True)
 class Call:
-    """One kind of call that a node makes of something outside its own code."""
+    """A kind of outgoing call."""
 
     port: str
     name: str
@@ -41,14 +40,14 @@ class Call:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Silence:
-    """`call`: None for every call. `place`: only there (a node's name, a drive's path); empty: everywhere."""
+    """Selects the calls that hang. `call` None means all calls, and an empty `place` all nodes and drives."""
 
     call: Call | None
     place: str = ""
 
 
 class Ports:
-    """Hears every call of a world, and silences what it is told to."""
+    """Records every call, and holds back those that should hang."""
 
     def __init__(self) -> None:
         self.heard: dict[Call, set[str]] = {}
@@ -64,14 +63,14 @@ class Ports:
         self._kept.append(goes_on)
 
     def speak(self) -> None:
-        """The silence is over: whatever was asked is done now."""
+        """Ends the hang and runs all held calls."""
         self.silence = None
         kept, self._kept = self._kept, []
         for goes_on in kept:
             goes_on()
 
     def listen(self, world: World, number: int) -> None:
-        """Puts itself before the handlers of a node's process; again after each start."""
+        """Wraps a node's RPC handlers. Must be repeated after each restart."""
         node = world.boxes[number].node
         assert node is not None
         handlers = node.inbound.handlers
@@ -98,13 +97,13 @@ class Ports:
 
 
 async def _quiet(work: Any) -> None:
-    with contextlib.suppress(Exception):  # whoever asked has gone
+    with contextlib.suppress(Exception):  # the caller has given up
         await work
 
 
 @contextlib.contextmanager
 def ports() -> Iterator[Ports]:
-    """Hears drives, streams and threads of every simulated node; peers' methods after `listen`."""
+    """Intercepts the drive, stream and CPU calls of all nodes. RPC methods also need `listen`."""
     found = Ports()
     send, transmit, run = SimDriveProcess.send, Stream.transmit, SimCpu.run
 
@@ -114,7 +113,7 @@ def ports() -> Iterator[Ports]:
             send(self, frame, answered)
             return
         self._next_call += 1
-        self._calls[-self._next_call] = answered  # told if the process ends
+        self._calls[-self._next_call] = answered  # fails if the process ends
 
         def late(number: int = -self._next_call) -> None:
             if self._calls.pop(number, None) is not None:

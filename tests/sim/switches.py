@@ -1,7 +1,4 @@
-"""Rules of the protocol switched off, each alone, to see that the simulation notices.
-
-A switch replaces one function for the time of a test; the product has no option for any of this.
-"""
+"""Switches off single protocol rules by patching the product, for the simulation's negative controls."""
 
 from __future__ import annotations
 
@@ -27,7 +24,7 @@ from tests.sim.drive import SimSyncer
 def _commit_unchecked(
     register: Register, _floor: bytes, _base: bytes, entry: Entry
 ) -> tuple[Register, bool]:
-    """Takes a version whatever was accepted or promised since its base."""
+    """Accepts a version without the base check."""
     if register.find(entry.epoch) is not None:
         return register, True
     entries = tuple(sorted((*register.entries, entry), key=lambda e: e.epoch))
@@ -37,7 +34,7 @@ def _commit_unchecked(
 def _commit_alone(
     register: Register, floor: bytes, base: bytes, entry: Entry
 ) -> tuple[Register, bool]:
-    """Takes a version and lets every older one go at once."""
+    """Accepts a version and immediately drops all older ones."""
     after, accepted = _rules_commit(register, floor, base, entry)
     if accepted and register.find(entry.epoch) is None:
         kept = tuple(e for e in after.entries if e.epoch >= entry.epoch)
@@ -49,7 +46,7 @@ _rules_commit = registers.commit
 
 
 def _fence_in_words(self: Store, op: object) -> tuple[drive_ops.Reply, bool] | None:
-    """Answers as if it had promised, and forgets it. Not in Keys: a drive that is open has its methods bound."""
+    """Acknowledges a fence without storing it. Patches `Store`, because open drives have bound `KeyOps` methods."""
     if not isinstance(op, drive_ops.Fence):
         return _rules_small(self, op)
     state, waits = _rules_small(self, drive_ops.Read(op.key))
@@ -70,13 +67,13 @@ _rules_collect = registers.collect
 
 
 def _answer_unsynced(self: SimSyncer, answers: Sequence[Encoded]) -> None:
-    """Says yes at once, and syncs some time later."""
+    """Acknowledges immediately and syncs later."""
     self._send(answers)
     self.touch()
 
 
 def _newest_is_the_version(answers: Mapping[int, DriveResponse], **options: Any) -> Verdict:
-    """Serves what nobody knows to be decided."""
+    """Serves an in-doubt version."""
     verdict = judging.evaluate_responses(answers, **options)
     if verdict.outcome is Outcome.UNKNOWN:
         return replace(verdict, outcome=Outcome.VERSION)
@@ -84,7 +81,7 @@ def _newest_is_the_version(answers: Mapping[int, DriveResponse], **options: Any)
 
 
 def _older_will_do(answers: Mapping[int, DriveResponse], **options: Any) -> Verdict:
-    """Serves the version before the one that nobody knows about."""
+    """Serves the predecessor of an in-doubt version."""
     left = dict(answers)
     while True:
         verdict = judging.evaluate_responses(left, **options)
@@ -97,15 +94,15 @@ def _older_will_do(answers: Mapping[int, DriveResponse], **options: Any) -> Verd
 
 
 def _valid_for_ever(self: HeldLock) -> bool:
-    """Believes in a lock until it gives it back."""
+    """Considers a lock valid until it is released."""
     return not self._released
 
 
 def _forget_at_once(self: SupersededEpochs, _epoch: bytes) -> None:
-    """Says no to a commit that it had taken from somebody else, once a newer version is there."""
+    """Forgets superseded commits, so that a delayed duplicate is refused."""
 
 
-# A drive believes to remember everything, however lately it was opened.
+# A drive claims to remember all commits, even just after a restart.
 _everything = property(lambda _: 0)
 
 
@@ -126,7 +123,7 @@ SWITCHES = tuple(_TARGETS)
 
 @contextlib.contextmanager
 def off(name: str) -> Iterator[None]:
-    """The rule does not hold inside."""
+    """Switches the rule off inside the context."""
     with contextlib.ExitStack() as stack:
         for where, attribute, instead in _TARGETS[name]:
             stack.enter_context(mock.patch.object(where, attribute, instead))

@@ -1,4 +1,4 @@
-"""A node's wall clock jumps a day, either way: nothing is lost, order never rests on it, and it is said."""
+"""Tests wall clock jumps of a day in either direction: no data is lost, and ordering does not depend on them."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from tests.sim.world import World, simulate
 DAY_S = 86_400.0
 
 
-def test_clocks_that_jump_a_day_either_way_lose_nothing() -> None:
+def test_clock_jumps_of_a_day_lose_no_data() -> None:
     async def scenario(world: World) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
         await put(world, 2, "k", b"before")
         world.boxes[2].wall_offset_s = DAY_S
         world.boxes[4].wall_offset_s = -DAY_S
-        for number in (2, 4):  # its clients' signatures are a day off, and are told so
+        for number in (2, 4):  # client signatures are a day off
             refused = await world.client.request(number, "GET", "/bucket/k")
             assert (refused.status, refused.code) == (403, "RequestTimeTooSkewed")
         await put(world, 1, "k", b"after")
@@ -33,12 +33,12 @@ def test_clocks_that_jump_a_day_either_way_lose_nothing() -> None:
 
 
 @pytest.mark.parametrize("offset_s", [DAY_S, -DAY_S])
-def test_a_node_that_starts_with_a_wrong_clock_is_taken_back(offset_s: float) -> None:
+def test_node_that_starts_with_a_wrong_clock_rejoins(offset_s: float) -> None:
     async def scenario(world: World) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
         await put(world, 1, "k", b"one")
-        for offset in (offset_s, 0.0):  # and once more when it has been set right
+        for offset in (offset_s, 0.0):  # the second restart has a correct clock
             world.power_off(4)
             world.boxes[4].wall_offset_s = offset
             await put(world, 2, "k", b"%d" % offset)

@@ -9,7 +9,7 @@ from tests.sim.world import World, simulate
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("jump_s", [-86400.0, 86400.0])
-def test_a_node_comes_back_with_a_clock_that_jumped(jump_s: float) -> None:
+def test_restart_with_an_earlier_clock_takes_a_later_incarnation(jump_s: float) -> None:
     async def scenario(world: World) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
@@ -17,7 +17,7 @@ def test_a_node_comes_back_with_a_clock_that_jumped(jump_s: float) -> None:
         world.boxes[2].wall_offset_s = jump_s
         world.power_on(2)
         await world.settled(120)
-        # And once more with a clock that is right again: behind, after a jump ahead.
+        # Restart with a correct clock, which is a step back after a forward jump.
         world.power_off(2)
         world.boxes[2].wall_offset_s = 0.0
         world.power_on(2)

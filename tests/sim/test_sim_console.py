@@ -1,4 +1,4 @@
-"""What people ask in the middle of a fault: every page and command of the console, and the locks that are held."""
+"""Tests the console's routes, lock list and traces during faults."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.sim.world import World, simulate
 
 HERE, OTHER, GONE = 1, 2, 4
 ANSWER_S = 1.0
-# A census is taken while the caller waits, and a pool joins only when every node knows of it.
+# A redundancy scan runs while the caller waits, and adding a pool needs every node.
 TAKES_LONGER = frozenset({"GET /admin/v1/heal/census", "POST /admin/v1/pools"})
 
 
@@ -33,8 +33,8 @@ async def answered(world: World, ask: Ask) -> tuple[str, int, float]:
     return ask.name, answer.status, world.now - began
 
 
-def test_every_console_answer_comes_within_a_second_of_a_cut() -> None:
-    """Nobody knows yet that the node is dark; what changes something is asked alone, all else at once."""
+def test_console_responds_within_a_second_after_node_loss() -> None:
+    """The failure is not detected yet. Reads run concurrently, and each change in its own branch."""
 
     async def cut(world: World, *asks: Ask) -> list[tuple[str, int, float]]:
         world.power_off(GONE)
@@ -61,14 +61,14 @@ def test_every_console_answer_comes_within_a_second_of_a_cut() -> None:
 
 
 async def locks(world: World, number: int) -> list[dict[str, Any]]:
-    """What `holdfast locks list` and the console's page show, asked of a node."""
+    """Returns the locks that a node's admin API lists."""
     answer = await world.client.request(number, "GET", "/admin/v1/locks", port=CONSOLE_PORT)
     found: list[dict[str, Any]] = json.loads(answer.body)["locks"]
     return found
 
 
 async def stop(world: World, number: int) -> None:
-    """As on SIGTERM: requests that did not end in time are cut off, then the node stops."""
+    """Stops a node as SIGTERM does, cancelling the unfinished requests first."""
     life, running = world.boxes[number].life, world.boxes[number].node
     assert life is not None and running is not None
     requests = [task for task in life.tasks if task.get_name() == "request"]
@@ -83,7 +83,7 @@ async def put(world: World, number: int) -> Answer:
     return await world.client.request(number, "PUT", "/bucket/key", body=b"x")
 
 
-def test_a_held_lock_is_shown_released_by_force_and_given_back_by_a_node_that_stops() -> None:
+def test_held_lock_is_listed_and_released_by_force_or_shutdown() -> None:
     async def hold(world: World) -> Any:
         running: Any = world.boxes[OTHER].node
         deadline = running.clock.monotonic() + 5.0
@@ -122,7 +122,7 @@ def test_a_held_lock_is_shown_released_by_force_and_given_back_by_a_node_that_st
     assert simulate(scenario, seed=1, console=True).anomalies == []
 
 
-def test_a_write_that_is_cut_off_as_its_node_stops_leaves_no_lock() -> None:
+def test_write_cancelled_by_shutdown_leaves_no_lock() -> None:
     async def scenario(world: World) -> None:
         await world.start()
         assert (await world.client.request(HERE, "PUT", "/bucket")).status == 200
@@ -142,7 +142,7 @@ def test_a_write_that_is_cut_off_as_its_node_stops_leaves_no_lock() -> None:
         assert simulate(scenario, seed=1, console=True).anomalies == []
 
 
-def test_a_node_shows_what_another_answered_last_and_names_one_that_is_dark() -> None:
+def test_peer_trace_is_shown_and_offline_peer_is_reported() -> None:
     async def ask(world: World, path: str, *query: tuple[str, str]) -> tuple[int, Any]:
         answer = await world.client.request(
             HERE, "GET", f"/admin/v1/{path}", query=query, port=CONSOLE_PORT

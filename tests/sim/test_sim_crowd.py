@@ -1,4 +1,4 @@
-"""More clients than a node can serve at once, some of whom hardly send anything: the others all get their turn."""
+"""Tests that an overloaded node serves every upload, even while some clients send almost nothing."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from tests.sim.world import World, simulate
 
 HERE = 1
 UPLOADS = 256
-BODY = bytes(1_100_000)  # more than travels with a commit: it needs stripe buffers
+BODY = bytes(1_100_000)  # too large to be inline, so it needs stripe buffers
 PATIENCE_S = 90.0
 
 
 @pytest.mark.timeout(400)
-def test_256_uploads_at_once_all_end_though_others_send_a_byte_a_second() -> None:
+def test_256_concurrent_uploads_finish_despite_slow_clients() -> None:
     async def scenario(world: World) -> None:
         await world.start()
         assert (await world.client.request(HERE, "PUT", "/bucket")).status == 200
@@ -32,7 +32,7 @@ def test_256_uploads_at_once_all_end_though_others_send_a_byte_a_second() -> Non
         refusals_s: list[float] = []
 
         async def upload(number: int) -> None:
-            """As every S3 client does: what is told to slow down comes again."""
+            """Retries after SlowDown, as S3 clients do."""
             while True:
                 asked = world.now
                 answer = await world.client.request(
@@ -62,7 +62,7 @@ def test_256_uploads_at_once_all_end_though_others_send_a_byte_a_second() -> Non
         assert longest_s < 1.0, "small requests wait for large ones"
         assert refusals_s and max(refusals_s) < 0.1, "who is refused is told so at once"
         told = [(await slow_client).code for slow_client in slow_clients]
-        # Who found no place was refused, and who is left when nobody waits any more is not hurried.
+        # Slow clients without a permit were refused, and slow clients are evicted only while others wait.
         assert told.count("RequestTimeout") > UPLOAD_CONCURRENCY // 4
 
     assert simulate(scenario, seed=1).anomalies == []

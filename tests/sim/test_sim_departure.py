@@ -1,4 +1,4 @@
-"""Nodes that operators restart and stop: never one that the cluster needs, and never two at once."""
+"""Tests operator restarts and stops: only one node at a time, and none that the cluster needs."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ async def start(world: World) -> None:
 
 
 def lingers(world: World, node: int) -> None:
-    """Its peers keep their links for a while after it has stopped all else."""
+    """Keeps a stopping node's peer links open for two more seconds."""
     server: Any = world.boxes[node].node.peer_server
     stop = server.stop
 
@@ -61,7 +61,7 @@ def lingers(world: World, node: int) -> None:
     server.stop = slowly
 
 
-def test_two_operators_at_two_nodes_take_one_node_away_at_a_time() -> None:
+def test_concurrent_restart_requests_run_one_at_a_time() -> None:
     async def scenario(world: World) -> None:
         await start(world)
         lingers(world, 2)
@@ -76,7 +76,7 @@ def test_two_operators_at_two_nodes_take_one_node_away_at_a_time() -> None:
         began, waited, tries = world.now, 0.0, 0
         while (await end(world, "restart", other))[0] == 409:
             tries += 1
-            assert await put(world) == 200  # whenever the other is refused, there is a quorum
+            assert await put(world) == 200  # a quorum exists while the restart is refused
             waited = world.now - began
             assert waited < 30
         assert tries > 1 and waited > 0.5
@@ -88,7 +88,7 @@ def test_two_operators_at_two_nodes_take_one_node_away_at_a_time() -> None:
     assert simulate(scenario, seed=1, console=True).anomalies == []
 
 
-def test_a_node_that_the_cluster_needs_stays_unless_it_is_forced() -> None:
+def test_needed_node_stops_only_when_forced() -> None:
     async def scenario(world: World) -> None:
         await start(world)
         world.power_off(4)
@@ -106,7 +106,7 @@ def test_a_node_that_the_cluster_needs_stays_unless_it_is_forced() -> None:
     assert simulate(scenario, seed=1, console=True).anomalies == []
 
 
-def test_a_stopped_node_stays_away_and_no_other_may_go_meanwhile() -> None:
+def test_stopped_node_stays_down_and_blocks_further_stops() -> None:
     async def scenario(world: World) -> None:
         await start(world)
         status, before = await standing(world, 2)
@@ -114,7 +114,7 @@ def test_a_stopped_node_stays_away_and_no_other_may_go_meanwhile() -> None:
         status, said = await end(world, "stop", 2)
         assert status == 202 and said["incarnation"] == before["incarnation"]
         await world.until(lambda: world.boxes[2].life is None, 10)
-        await asyncio.sleep(LOCK_LEASE_S + 1.0)  # also when nobody holds a lock any more
+        await asyncio.sleep(LOCK_LEASE_S + 1.0)  # until the stop's lock has expired
         assert world.boxes[2].life is None
         assert (await end(world, "stop", 3))[0] == 409
         assert await put(world) == 200

@@ -1,9 +1,6 @@
-"""Every kind of death is noticed in time, whoever waits is told at once, and who returns is used at once.
+"""Tests that every kind of node failure is detected in time, pending calls fail, and a returning node is used.
 
-power-off      silent, nothing is acknowledged any more
-frozen         the node's process stands still; its machine's kernel still accepts
-deaf, mute     the network is cut one way: it does not hear, or is not heard
-silent         it accepts everything and answers nothing, heartbeats included
+The failures are power-off, a frozen process, and a network cut inbound ("deaf"), outbound ("mute") or both ways.
 """
 
 from __future__ import annotations
@@ -59,7 +56,7 @@ def seen_by(world: World, number: int) -> Status:
 
 
 async def when(world: World, what: Callable[[], bool], bound_s: float) -> float:
-    """How long it takes until `what`, looked at every 10 ms."""
+    """Returns the time until `what` is true, polling every 10 ms."""
     began = world.now
     while not what():
         assert world.now - began < bound_s, "it does not come"
@@ -68,7 +65,7 @@ async def when(world: World, what: Callable[[], bool], bound_s: float) -> float:
 
 
 async def wait_for_it(world: World, number: int) -> tuple[float, str]:
-    """Questions to the lost node, one after the other: how long the last one waited for the verdict."""
+    """Calls the failed node repeatedly. Returns the time at which a call failed with the node declared offline."""
     running = world.boxes[number].node
     assert running is not None
     name = world.boxes[GONE].name
@@ -83,7 +80,7 @@ async def wait_for_it(world: World, number: int) -> tuple[float, str]:
 
 
 @pytest.mark.timeout(300)
-def test_every_death_is_seen_in_time_and_every_return() -> None:
+def test_node_failure_and_return_are_detected_in_time() -> None:
     found: dict[str, dict[str, float]] = {}
 
     async def die(world: World, kill: Change, back: Change) -> dict[str, float]:
@@ -110,7 +107,7 @@ def test_every_death_is_seen_in_time_and_every_return() -> None:
                     name = world.boxes[GONE].name
                     await running.peers.call(name, Method.FORMING, b"", deadline=deadline)
                 except HoldfastError as error:
-                    if getattr(error, "answered", False):  # an answer all the same
+                    if getattr(error, "answered", False):  # an error response counts too
                         return
                 else:
                     return
@@ -137,14 +134,13 @@ def test_every_death_is_seen_in_time_and_every_return() -> None:
         assert took["used"] <= USED_AGAIN_S, (death, took)
 
 
-# ---- no false verdict -------------------------------------------------------------------------------
 LOADED_S = 3600.0
 
 
 @pytest.mark.full
 @pytest.mark.timeout(1200)
-def test_an_hour_of_starved_processes_makes_nobody_dead() -> None:
-    """Each node's process stands still again and again, a third of the time in all, up to 1.5 s at once."""
+def test_an_hour_of_cpu_starvation_declares_no_node_offline() -> None:
+    """Each process is frozen for a third of the time, for up to 1.5 s at a stretch."""
 
     async def starve(world: World, number: int) -> None:
         rng = random.Random(number)

@@ -1,4 +1,4 @@
-"""Drives that come back as older copies of themselves, while everything else goes on."""
+"""Tests drives that return as older copies of themselves while the cluster keeps running."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ async def keys(world: World, number: int) -> list[str]:
 
 @pytest.mark.parametrize("drives", [1, 4, 8])
 @pytest.mark.parametrize("collected", [False, True])
-def test_an_older_copy_of_drives_brings_nothing_back(drives: int, collected: bool) -> None:
+def test_rolled_back_drives_resurrect_nothing(drives: int, collected: bool) -> None:
     async def scenario(world: World) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
@@ -73,8 +73,8 @@ def test_an_older_copy_of_drives_brings_nothing_back(drives: int, collected: boo
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_half_of_all_drives_forget_in_the_middle_of_writes(seed: int) -> None:
-    """What was acknowledged long before is there; the cluster takes writes again, whatever was under way."""
+def test_half_of_the_drives_roll_back_during_writes(seed: int) -> None:
+    """Earlier acknowledged writes survive, and the cluster accepts writes again."""
 
     async def scenario(world: World) -> None:
         await world.start()
@@ -110,7 +110,7 @@ def test_half_of_all_drives_forget_in_the_middle_of_writes(seed: int) -> None:
 
 
 async def forget_while_too_few_know(world: World) -> None:
-    """Nodes 2 and 3 come back with older drives while node 4 is off, and have looked at them several times."""
+    """Restarts nodes 2 and 3 with rolled-back drives while node 4 is off, and waits for several drive checks."""
     await world.start()
     assert (await world.client.request(1, "PUT", "/bucket")).status == 200
     await put(world, 1, "kept", b"kept")
@@ -128,7 +128,7 @@ async def forget_while_too_few_know(world: World) -> None:
     await asyncio.sleep(3 * BOOTSTRAP_REPORT_S)
 
 
-def test_drives_that_had_to_wait_are_made_new_when_enough_others_are_back() -> None:
+def test_rolled_back_drives_are_rebuilt_once_enough_others_return() -> None:
     async def scenario(world: World) -> None:
         await forget_while_too_few_know(world)
         assert not any("is made a new one" in line for line in world.story)
@@ -141,7 +141,7 @@ def test_drives_that_had_to_wait_are_made_new_when_enough_others_are_back() -> N
     assert simulate(scenario, seed=5).anomalies == []
 
 
-def test_drives_that_had_to_wait_serve_when_they_are_taken_as_they_are() -> None:
+def test_rolled_back_drives_serve_when_the_operator_accepts_them() -> None:
     async def scenario(world: World) -> None:
         await forget_while_too_few_know(world)
         node = world.boxes[2].node

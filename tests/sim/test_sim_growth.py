@@ -1,4 +1,4 @@
-"""What a node hears of the cluster's growth while it starts."""
+"""Tests a node that learns of a cluster expansion while it starts."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import node.app.engine
 from tests.sim.world import World, simulate
 
 
-def test_a_majority_is_of_all_nodes_though_some_came_while_this_one_started(
+def test_identity_majority_counts_nodes_added_during_startup(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     create = node.app.engine.create_identity

@@ -1,4 +1,4 @@
-"""The checker of histories finds what it is there for, and nothing else."""
+"""Tests the linearizability checker."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.sim.history import (
 
 
 def op(text: str) -> Operation:
-    """kind value[/expected] start end [refused|unknown]"""
+    """Parses "kind value[/expected] start end [refused]". An end of "-" means an unknown outcome."""
     kind, value, start, end, *rest = text.split()
     written, _, expected = value.partition("/")
     unknown = end == "-"
@@ -83,12 +83,12 @@ BAD = {
 
 
 @pytest.mark.parametrize("name", GOOD)
-def test_what_has_an_order_is_fine(name: str) -> None:
+def test_linearizable_history_is_accepted(name: str) -> None:
     assert judged(*GOOD[name]) is True
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_what_has_no_order_is_found(name: str) -> None:
+def test_non_linearizable_history_is_rejected(name: str) -> None:
     assert judged(*BAD[name]) is False
 
 
@@ -116,7 +116,7 @@ _operation = st.builds(
 
 @settings(max_examples=300, deadline=None)
 @given(st.lists(_operation, max_size=5))
-def test_it_says_what_trying_every_order_says(operations: list[Operation]) -> None:
+def test_checker_agrees_with_brute_force(operations: list[Operation]) -> None:
     def explains(order: tuple[Operation, ...]) -> bool:
         state = ABSENT
         for index, one in enumerate(order):
@@ -139,7 +139,7 @@ def test_it_says_what_trying_every_order_says(operations: list[Operation]) -> No
     assert linearizable(operations).fine is expected
 
 
-def test_a_body_is_held_to_every_bit() -> None:
+def test_damaged_or_foreign_body_is_rejected() -> None:
     body = body_of("a key", 3, 100)
     assert value_of("a key", body) == 3
     with pytest.raises(ValueError, match="damaged"):

@@ -1,4 +1,4 @@
-"""Large objects in whole nodes: written past the page cache, and at the pace of the slowest client that is served."""
+"""Tests large objects with direct I/O under power-off, and uploads at the minimum client rate."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.sim.world import World, simulate
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_what_went_past_the_page_cache_outlives_a_power_off_of_all(seed):
+def test_direct_writes_survive_power_off_of_all_nodes(seed):
     rng = random.Random(seed)
     answered, under_way = (rng.randbytes(rng.randrange(2 * MIB, 7 * MIB)) for _ in range(2))
 
@@ -38,7 +38,7 @@ def test_what_went_past_the_page_cache_outlives_a_power_off_of_all(seed):
 
 
 def test_a_slow_client_may_take_minutes_over_a_large_stripe():
-    """Peers hear nothing of the upload for that long."""
+    """The peers receive nothing of the upload meanwhile."""
     part = random.Random(1).randbytes(5 * MIB)
 
     async def scenario(world: World) -> None:

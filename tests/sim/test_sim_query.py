@@ -1,7 +1,4 @@
-"""Every action of the IAM and STS APIs ends in time though nothing that a node asks ever answers.
-
-The actions and their parameters are those of node/iam_api/actions.py: a new one is asked without being named here.
-"""
+"""Tests that every action in node/iam_api/actions.py ends in time if all calls hang, and that key usage is durable."""
 
 from __future__ import annotations
 
@@ -29,7 +26,7 @@ def _document(action: str, **more: object) -> str:
 
 _POLICY = _document("s3:GetObject", Resource="*")
 _READONLY = "arn:aws:iam::aws:policy/readonly"
-# By the name of a parameter; what is not here is a short text.
+# Values by parameter name. Other parameters get a short text.
 _VALUES = {
     "PolicyDocument": _POLICY,
     "AssumeRolePolicyDocument": _document("sts:AssumeRole", Principal={"AWS": "*"}),
@@ -68,7 +65,7 @@ async def ask(world: World, row: Action) -> tuple[Answer, float]:
     return answer, world.now - began
 
 
-def test_every_action_ends_in_time_though_nothing_answers() -> None:
+def test_every_action_ends_in_time_when_all_calls_hang() -> None:
     async def scenario(world: World) -> None:
         await world.start()
         for name in ("CreateUser", "CreateGroup", "CreateRole"):
@@ -90,7 +87,7 @@ def test_every_action_ends_in_time_though_nothing_answers() -> None:
         assert simulate(scenario, seed=1).anomalies == []
 
 
-def test_the_last_use_of_a_key_outlives_the_power_off_of_every_node() -> None:
+def test_key_last_use_survives_power_off_of_all_nodes() -> None:
     async def post(world: World, node: int, action: str, client: Client, **fields: str) -> str:
         body = urlencode({"Action": action, **fields}).encode()
         answer = await client.request(
@@ -110,7 +107,7 @@ def test_the_last_use_of_a_key_outlives_the_power_off_of_every_node() -> None:
         await post(world, 2, "GetCallerIdentity", Client(world, key, secret))
         await asyncio.sleep(
             1.2 * KEY_USE_STORE_INTERVAL_S + 5.0
-        )  # the longest pause between two turns
+        )  # the longest interval between two runs
         for number in world.boxes:
             world.power_off(number)
         for number in world.boxes:

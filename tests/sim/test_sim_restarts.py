@@ -1,4 +1,4 @@
-"""Nodes that start again in the middle of writes."""
+"""Tests node restarts during writes."""
 
 import asyncio
 import random
@@ -14,8 +14,8 @@ SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(1, 12
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_restarted_lock_server_keeps_no_lock_that_nobody_holds(seed: int) -> None:
-    """It would go unnoticed until another node is lost, and then refuse its key for a lease."""
+def test_restarted_lock_server_keeps_no_stale_lock(seed: int) -> None:
+    """A stale lock would go unnoticed until another node fails, and then block its key for a lease."""
 
     async def scenario(world: World) -> None:
         await world.start()
@@ -38,7 +38,7 @@ def test_a_restarted_lock_server_keeps_no_lock_that_nobody_holds(seed: int) -> N
 
 
 def failures_while_nodes_take_turns(seed: int) -> list[str]:
-    """Each node is lost as soon as the cluster can spare it, while every client has keys of its own."""
+    """Fails each node as soon as the cluster can spare it, and returns the failed requests."""
     rng, failed = random.Random(seed), []
 
     async def client(world: World, number: int) -> None:
@@ -88,5 +88,5 @@ def may_be_spared(box: Box) -> bool:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_no_request_fails_while_one_node_after_the_other_is_lost(seed: int) -> None:
+def test_no_request_fails_during_rolling_node_loss(seed: int) -> None:
     assert failures_while_nodes_take_turns(seed) == []

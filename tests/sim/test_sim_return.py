@@ -1,4 +1,4 @@
-"""What comes back is in use, and repaired, within seconds: times from the moment that somebody hears of it."""
+"""Tests that a returning node is used and repaired within seconds."""
 
 from __future__ import annotations
 
@@ -13,9 +13,7 @@ from tests.sim.world import World, simulate
 
 GONE = 4
 REPAIR_BEGINS_S = 5.0
-SERVES_S = (
-    6.0  # from the start of the last node's process; without waiting out the lease of lost locks
-)
+SERVES_S = 6.0  # from the start of the last node's process; less than a lock lease
 
 
 def repaired(world: World) -> float:
@@ -23,7 +21,7 @@ def repaired(world: World) -> float:
     return sum(node.metrics.repair.repaired_shards.cell().value for node in running)
 
 
-def test_a_node_that_returns_gets_what_it_missed_and_all_serve_soon_after_a_blackout() -> None:
+def test_returning_node_is_repaired_and_cluster_serves_soon_after_blackout() -> None:
     async def scenario(world: World) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
@@ -51,7 +49,7 @@ def test_a_node_that_returns_gets_what_it_missed_and_all_serve_soon_after_a_blac
     assert simulate(scenario, seed=1).anomalies == []
 
 
-def test_a_node_that_returns_lets_others_pass_the_locks_of_one_that_stays_dark() -> None:
+def test_returning_node_does_not_keep_the_locks_of_an_offline_node() -> None:
     async def scenario(world: World) -> None:
         await world.start()
 
@@ -89,7 +87,7 @@ def test_a_lock_release_that_is_lost_with_its_link_is_sent_again(outage_s):
         writer, server = world.boxes[1].name, world.boxes[2].name
         await put(world, 1, "key", b"first")
         world.network.block(writer, server)
-        await asyncio.sleep(0.1)  # the release is on its way, and cannot arrive
+        await asyncio.sleep(0.1)  # the release is in flight and cannot arrive
         assert world.engine(2).locks.table.claims.size
         assert world.network.drop_connections(writer, server)
         await asyncio.sleep(outage_s)

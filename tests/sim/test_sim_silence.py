@@ -1,11 +1,9 @@
-"""Nothing hangs: whatever is asked of a node ends in time, whichever of the calls behind it never answers.
+"""Tests that every request, job, start and stop ends in time, whichever call behind it hangs.
 
-What may be asked comes from the tables (tests.sim.asks, the jobs of the engine, the start of a node), and
-what each of them calls is heard in a run where all is well (tests.sim.silence). Then every such call is
-silenced in turn, everywhere, or at one drive or node alone. Everywhere: the answer is as if all were
-well, or 503 with Retry-After, by the operation's deadline. At one place: it is as if all were well.
-Afterwards, while the silence goes on, nobody holds a lock, a place or a task for it any more, and once
-the late answers have come no buffer either. Each run is a branch of the same moment (tests.sim.branch).
+A healthy run records the calls of each request (tests.sim.hangs). Each call then hangs in turn, in a branch of the
+same simulation. If it hangs everywhere, the request must succeed or get 503 with Retry-After by its deadline. If it
+hangs at one drive or node, the request must succeed. Locks, permits and tasks must be released during the hang, and
+buffers after the late responses have arrived.
 """
 
 from __future__ import annotations
@@ -29,17 +27,17 @@ from tests.sim.held import held
 from tests.sim.silence import Call, Ports, Silence, ports
 from tests.sim.world import World, simulate
 
-pytestmark = pytest.mark.timeout(600)  # many runs; each is short, and in virtual time
+pytestmark = pytest.mark.timeout(600)  # many short runs
 
-HERE = 1  # the node that is asked
-RELEASED_S = LOCK_LEASE_S + 3.0  # a lock whose release was not heard ends with its lease
-NEED_EVERY_NODE = frozenset({"POST /admin/v1/pools"})  # all must know of it, or nothing is changed
-BUFFERS = "bytes of stripe buffers"  # a drive or thread that is silent may still use them
+HERE = 1  # the node that receives the requests
+RELEASED_S = LOCK_LEASE_S + 3.0  # a lock whose release is lost expires with its lease
+NEED_EVERY_NODE = frozenset({"POST /admin/v1/pools"})  # fails unless every node responds
+BUFFERS = "bytes of stripe buffers"  # a hung drive or thread may still use them
 
 
 @dataclass(slots=True)
 class Verdict:
-    """What one run gave; `wrong` is what should not have been."""
+    """The result of one run. `wrong` lists its violations."""
 
     what: str
     took_s: float
@@ -47,7 +45,7 @@ class Verdict:
 
 
 class Stage:
-    """A cluster with something in it and nothing under way, where one request at a time is played."""
+    """An idle cluster with some data, on which one request at a time is run."""
 
     def __init__(self, world: World, found: Ports) -> None:
         self.world, self.ports = world, found
@@ -78,12 +76,11 @@ class Stage:
         self.etag = (await self._request("PUT", "/bucket/small", query=part)).headers["etag"]
 
     async def calm(self, number: int) -> None:
-        """From now on what is heard of a node belongs to what it is asked."""
+        """Stops a node's background work, so that all its recorded calls belong to the request."""
         await self.world.on(number, self._end_own_business(number))
         self.ports.listen(self.world, number)
 
     async def _end_own_business(self, number: int) -> None:
-        """No job, no refresh and no greeting."""
         running: Any = self.world.boxes[number].node
         await running.engine.runner.stop()
         await running.engine.identity.close()
@@ -93,7 +90,6 @@ class Stage:
     async def _request(self, method: str, path: str, **options: Any) -> Answer:
         return await self.world.client.request(HERE, method, path, **options)
 
-    # ---- one thing after the other ---------------------------------------------------------------
     async def ask(self, ask: Ask) -> tuple[Answer, float]:
         began = self.world.now
         answer = await self._request(
@@ -108,14 +104,14 @@ class Stage:
         return answer, self.world.now - began
 
     async def listen(self, work: Callable[[], Awaitable[Any]]) -> tuple[Any, dict[Call, set[str]]]:
-        """`work` while all is well: its result, and what was called where."""
+        """Runs `work` without faults. Returns its result, and the calls made with their targets."""
         self.ports.heard.clear()
         result = await work()
-        await asyncio.sleep(1.0)  # what goes on behind the answer
+        await asyncio.sleep(1.0)  # work that follows the response
         return result, dict(self.ports.heard)
 
     async def leftovers(self) -> list[str]:
-        """What is still held after the request, first in silence, then when everybody has answered."""
+        """Returns the resources still held, first during the hang and then after it."""
         during = await self._until_released(but_buffers=True)
         self.ports.speak()
         after = await self._until_released(but_buffers=False)
@@ -149,7 +145,7 @@ class Stage:
 
 
 def _is_refusal(answer: Answer, silence: Silence, ask: Ask) -> bool:
-    """An honest 503; where the body flows already, a connection that breaks. One drive or node excuses neither."""
+    """Returns whether the response is an acceptable 503 or broken stream. One hung drive or node excuses neither."""
     if silence.place and ask.name not in NEED_EVERY_NODE:
         return False
     return (answer.status == 503 and "retry-after" in answer.headers) or (
@@ -162,7 +158,7 @@ def told(silence: Silence) -> str:
 
 
 def silences(heard: dict[Call, set[str]], world: World) -> list[Silence]:
-    """Each call everywhere, and at one place alone: another node, or a drive."""
+    """Returns a hang of each call everywhere, and at a single other node or drive."""
     found = []
     for call, places in sorted(heard.items()):
         found.append(Silence(call=call))
@@ -174,7 +170,7 @@ def silences(heard: dict[Call, set[str]], world: World) -> list[Silence]:
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """A request, what it is answered when all is well, and what is silent this time."""
+    """A request, its status in a healthy cluster, and the call that hangs."""
 
     ask: Ask
     healthy: int
@@ -182,7 +178,7 @@ class Case:
 
 
 async def cases(stage: Stage) -> list[Case]:
-    """Every request with every silence of what it calls."""
+    """Returns every request combined with every hang of its calls."""
     found = []
     app = await stage.world.boxes[HERE].served(CONSOLE_PORT)[1].application()
     for ask in (*s3_asks(stage.upload_id, stage.etag), *console_asks(app)):
@@ -193,7 +189,7 @@ async def cases(stage: Stage) -> list[Case]:
 
 
 def sampled(every: list[Case], seed: int) -> list[Case]:
-    """Each call once everywhere and once at one place, of a request by chance."""
+    """Picks one random request for each call, hanging everywhere and at one target."""
     alike: dict[tuple[Call, bool], list[Case]] = {}
     for case in every:
         alike.setdefault((case.silence.call, bool(case.silence.place)), []).append(case)
@@ -202,7 +198,7 @@ def sampled(every: list[Case], seed: int) -> list[Case]:
 
 
 async def judge(stage: Stage, seed: int | None) -> list[Verdict]:
-    """The cases by `seed`, or all."""
+    """Runs the cases sampled with `seed`, or all."""
     every = await cases(stage)
     assert len(every) > 400, "the tables or the calls they reach have gone"
     chosen = every if seed is None else sampled(every, seed)
@@ -226,23 +222,22 @@ def complaints(verdicts: list[Verdict]) -> list[str]:
     return [f"{each.what}: {'; '.join(each.wrong)}" for each in verdicts if each.wrong]
 
 
-def test_a_sample_of_requests_ends_in_time_whatever_is_silent() -> None:
+def test_sampled_requests_end_in_time_when_a_call_hangs() -> None:
     assert complaints(run(lambda stage: judge(stage, seed=1))) == []
 
 
 @pytest.mark.full
 @pytest.mark.timeout(1800)
-def test_every_request_ends_in_time_whatever_is_silent() -> None:
+def test_every_request_ends_in_time_when_any_call_hangs() -> None:
     assert complaints(run(lambda stage: judge(stage, seed=None))) == []
 
 
-# ---- jobs -------------------------------------------------------------------------------------------
-_CHECK = Call("drive", "Check")  # of the watch over drives, not of a job
+_CHECK = Call("drive", "Check")  # the periodic health check, not part of a job
 LATER_S = 20 * 86400.0  # a scrub is due, tombstones are old
 
 
 async def make_work(stage: Stage) -> None:
-    """Something to repair, to collect, to scrub, and an empty drive to fill."""
+    """Creates work for repair, tombstone collection, scrub and rebuild."""
     world, other = stage.world, 4
     world.power_off(other)
     await asyncio.sleep(4.0)
@@ -263,7 +258,7 @@ async def make_work(stage: Stage) -> None:
 
 
 async def look_around(running: Any) -> None:
-    """What the other jobs ask: who has which drives, and whether repair is paused."""
+    """Refreshes the state that jobs depend on: the peers' drives, and whether repair is paused."""
     runner = running.engine.runner
     for peer in running.peers.peers:
         deadline = running.clock.monotonic() + 5.0
@@ -281,7 +276,7 @@ async def restart(stage: Stage, number: int) -> None:
 
 
 async def jobs(stage: Stage, seed: int | None) -> list[Verdict]:
-    """Every job of the engine with silences of what it calls, two by `seed` or all: its run ends by its policy."""
+    """Runs every job with two sampled hangs, or all of them. Each run must end within its policy's timeout."""
     await make_work(stage)
     runner = stage.world.engine(HERE).runner
     found = []
@@ -310,22 +305,21 @@ async def jobs(stage: Stage, seed: int | None) -> list[Verdict]:
     return found
 
 
-def test_every_job_ends_in_time_while_something_is_silent() -> None:
+def test_every_job_ends_in_time_when_a_sampled_call_hangs() -> None:
     verdicts = run(partial(jobs, seed=1))
     assert len(verdicts) > 15
     assert complaints(verdicts) == []
 
 
 @pytest.mark.full
-def test_every_job_ends_in_time_whatever_is_silent() -> None:
+def test_every_job_ends_in_time_when_any_call_hangs() -> None:
     verdicts = run(partial(jobs, seed=None))
     assert len(verdicts) > 60
     assert complaints(verdicts) == []
 
 
-# ---- the start of a node ----------------------------------------------------------------------------
-BACK = 4  # the node that starts again
-START_S = 60.0  # from the first answer of what was silent until it serves
+BACK = 4  # the node that restarts
+START_S = 60.0  # from the end of the hang until the node serves
 
 
 async def come_back(stage: Stage) -> None:
@@ -336,7 +330,7 @@ async def come_back(stage: Stage) -> None:
 
 
 async def starts(stage: Stage) -> list[Verdict]:
-    """A node that starts with every silence of what it calls: it refuses honestly, and serves when that ends."""
+    """Starts a node with each of its calls hanging. It may respond 503, and must serve when the hang ends."""
     world = stage.world
 
     async def healthy() -> None:
@@ -370,18 +364,17 @@ async def starts(stage: Stage) -> list[Verdict]:
     return [await branch(play(silence)) for silence in silences(heard, world)]
 
 
-def test_a_node_starts_whatever_is_silent_once_it_answers() -> None:
+def test_node_starts_once_a_hung_call_returns() -> None:
     verdicts = run(starts)
     assert len(verdicts) > 5
     assert complaints(verdicts) == []
 
 
-# ---- the end of a node ------------------------------------------------------------------------------
-STOPPED_S = 10.0 - DRAIN_S  # what is left for everything but the requests under way
+STOPPED_S = 10.0 - DRAIN_S  # the shutdown time that remains after draining requests
 
 
 async def stops(stage: Stage) -> list[Verdict]:
-    """A node stops in the middle of a write, with every silence of what that calls."""
+    """Stops a node during a write, with each of the write's calls hanging."""
     world = stage.world
     upload = next(a for a in s3_asks(stage.upload_id, stage.etag) if a.name == "PutObject large")
 
@@ -404,7 +397,7 @@ async def stops(stage: Stage) -> list[Verdict]:
     return [await branch(play(Silence(call=call))) for call in sorted(heard)]
 
 
-def test_a_node_stops_in_time_whatever_is_silent() -> None:
+def test_node_stops_in_time_when_any_call_hangs() -> None:
     verdicts = run(stops)
     assert len(verdicts) > 8
     assert complaints(verdicts) == []

@@ -1,7 +1,4 @@
-"""Several sites, 40 ms from each other: near reads stay near, nobody is taken for slow, and one site may go dark.
-
-Virtual time: the network between sites adds 20 ms each way, everything else is below 10 ms.
-"""
+"""Tests sites with 40 ms round trips between them: reads stay local, no peer counts as slow, and a site may fail."""
 
 from __future__ import annotations
 
@@ -32,7 +29,7 @@ async def put(world: World, number: int, name: str) -> int:
 
 
 async def get(world: World, number: int, name: str) -> int:
-    """-> the status; what is read is whole."""
+    """Returns the status of a GET, and checks its body."""
     answer = await world.client.request(number, "GET", f"/bucket/{name}")
     assert answer.status != 200 or answer.body == body_of(name)
     return answer.status
@@ -49,7 +46,7 @@ async def started(world: World) -> None:
 
 
 def metric(world: World, number: int, name: str) -> float:
-    """The sum over all its labels."""
+    """Returns the sum of a metric over all labels."""
     running = world.boxes[number].node
     assert running is not None
     lines = running.metrics.render().decode().splitlines()
@@ -57,7 +54,7 @@ def metric(world: World, number: int, name: str) -> float:
 
 
 @pytest.mark.timeout(600)
-def test_two_sites_read_near_and_survive_the_loss_of_one_for_reads() -> None:
+def test_two_sites_read_locally_and_serve_reads_after_site_loss() -> None:
     async def scenario(world: World) -> None:
         await started(world)
         for number in (1, 4):
@@ -79,7 +76,7 @@ def test_two_sites_read_near_and_survive_the_loss_of_one_for_reads() -> None:
         world.power_off(2)
         for name in ("small-1", "small-4", "large-1", "large-4", "small-19"):
             assert await get(world, 3, name) == 200
-        # Whether it was ever acknowledged, half of the drives cannot know: it is neither denied nor lost.
+        # Half of the drives cannot know whether it was acknowledged, so it is neither denied nor lost.
         assert await get(world, 4, "small-last") in (200, 503)
         assert await put(world, 4, "small-refused") == 503
         world.power_on(1)
@@ -91,7 +88,7 @@ def test_two_sites_read_near_and_survive_the_loss_of_one_for_reads() -> None:
         for source, target in itertools.permutations(world.names, 2):
             if (source, target) in world.network.clog:
                 world.network.block(source, target)
-        for number in (1, 4):  # cut off from each other, neither may take itself for the rest
+        for number in (1, 4):  # in a partition, neither site may accept writes
             assert await get(world, number, "large-1") == 200
             assert await put(world, number, "small-1") == 503
 
@@ -99,7 +96,7 @@ def test_two_sites_read_near_and_survive_the_loss_of_one_for_reads() -> None:
 
 
 @pytest.mark.timeout(600)
-def test_three_sites_survive_the_loss_of_one_for_writes_too() -> None:
+def test_three_sites_serve_writes_after_site_loss() -> None:
     async def scenario(world: World) -> None:
         await started(world)
         last = (world.names[0], world.names[5])

@@ -1,7 +1,6 @@
-"""A node or drive that becomes ten times slower costs clients little once it is known: at most twice the healthy p99.
+"""Tests that a node or drive that is ten times slower at most doubles the p99 latency once it is detected.
 
-Virtual time: the figures are those of the simulated network and drives, and the same for each seed. What is
-measured is what waiting for the slow one adds.
+The latencies are those of the simulated network and drives, so they are reproducible.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ MEASURED_S = 4.0
 LARGE_BYTES = 4 * 1024 * 1024
 Times = dict[str, list[float]]
 
-# name: (method, path, size of the body, pause between two of them); "#" counts up
+# name: (method, path, body size, pause between requests); "#" is replaced by a counter
 KINDS = {
     "read": ("GET", "/bucket/small#", 0, 0.03),
     "write": ("PUT", "/bucket/new#", 500, 0.04),
@@ -33,7 +32,7 @@ KINDS = {
 
 
 async def load(world: World, seconds: float) -> Times:
-    """Each kind of request again and again at one node; -> what each took."""
+    """Sends each kind of request repeatedly to one node, and returns the latencies."""
     until = world.now + seconds
     times: Times = {kind: [] for kind in KINDS}
 
@@ -54,7 +53,7 @@ async def load(world: World, seconds: float) -> Times:
 
 
 def slow_node(world: World, number: int) -> None:
-    """Its links and its drives take ten times as long."""
+    """Makes a node's links and drives ten times slower."""
     name = world.boxes[number].name
     for other in world.names:
         if other != name:
@@ -85,7 +84,7 @@ def p99_ms(times: list[float]) -> float:
         ),
     ],
 )
-def test_who_is_ten_times_slower_costs_at_most_twice_the_healthy_p99(
+def test_slow_node_or_drive_at_most_doubles_p99(
     fault: Callable[[World], None],
 ) -> None:
     async def slowed(world: World) -> Times:

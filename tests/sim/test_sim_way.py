@@ -1,6 +1,7 @@
-"""How long the way of a small request is: all nodes and drives, without sockets, which the simulation has not.
+"""Limits the files, functions and calls on the path of a small request, over all nodes and drives (without
+sockets).
 
-The bounds are a little above what is counted. Who needs more says why; `pytest -s` prints the way.
+Raise a limit only with a reason. `pytest -s` prints the path.
 """
 
 import asyncio
@@ -18,7 +19,7 @@ REQUESTS = 40
 
 
 @pytest.mark.parametrize(("method", "most"), [("PUT", (76, 310, 1200)), ("GET", (59, 210, 630))])
-def test_the_way_of_a_small_request_stays_short(method, most):
+def test_small_request_path_stays_short(method, most):
     entered = Counter()
 
     def count(frame, event, _):

@@ -1,4 +1,4 @@
-"""Nodes whose clients two workers serve: whichever dies, at whatever moment, no promise is broken."""
+"""Tests that killing worker processes at any moment breaks no guarantee."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tests.sim.scenario import Plan, run_seed
 
 
 @pytest.mark.timeout(300)
-def test_workers_that_are_killed_again_and_again_break_no_promise() -> None:
+def test_repeatedly_killed_workers_cause_no_anomaly() -> None:
     result = run_seed(5, Plan(storm_s=8.0, workers=2, nemeses=("killed workers",)))
     assert not result.anomalies, result.anomalies
     assert result.faults["killed worker"] > 3 and result.operations > 300

@@ -1,4 +1,4 @@
-"""The simulated world: whole nodes form, serve, lose power and come back, and the same seed is the same run."""
+"""Tests the simulator itself: bootstrap, power-off, restart, determinism and the event loop."""
 
 from __future__ import annotations
 
@@ -37,14 +37,14 @@ async def first_steps(world: World) -> None:
     assert await got(world, 2, "large") == large
 
 
-def test_whole_nodes_form_serve_lose_power_and_return() -> None:
+def test_nodes_bootstrap_serve_lose_power_and_return() -> None:
     world = simulate(first_steps, seed=1)
     assert world.anomalies == []
     assert any("the node serves" in line for line in world.story)
 
 
-def test_every_node_off_at_once_forgets_nothing_that_was_acknowledged() -> None:
-    lost = 0  # writes that the disks forgot: how many is chance, so two seeds
+def test_power_off_of_all_nodes_loses_no_acknowledged_write() -> None:
+    lost = 0  # writes that the disks lost; random, hence two seeds
 
     async def scenario(world: World) -> None:
         nonlocal lost
@@ -52,9 +52,7 @@ def test_every_node_off_at_once_forgets_nothing_that_was_acknowledged() -> None:
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
         for number in range(8):
             await put(world, 1 + number % 4, f"key{number}", b"value %d" % number)
-        await asyncio.sleep(
-            0.15
-        )  # what is told afterwards has come to the drives, and is not synced
+        await asyncio.sleep(0.15)  # commit notifications have reached the drives but are not synced
         for number in world.boxes:
             world.power_off(number)
         for number in world.boxes:
@@ -89,14 +87,13 @@ def trace_under(hash_seed: str, seed: int) -> str:
 
 
 @pytest.mark.timeout(600)
-def test_the_same_seed_is_the_same_run_under_two_hash_seeds() -> None:
+def test_run_is_independent_of_the_hash_seed() -> None:
     here = simulate(first_steps, seed=4).final_trace
     assert trace_under("1", 4) == here
     assert trace_under("2", 4) == here
     assert simulate(first_steps, seed=5).final_trace != here
 
 
-# ---- the loop -------------------------------------------------------------------------------------------
 def test_waiting_for_nothing_is_a_deadlock() -> None:
     async def forever() -> None:
         await asyncio.get_running_loop().create_future()
@@ -105,7 +102,7 @@ def test_waiting_for_nothing_is_a_deadlock() -> None:
         run(forever())
 
 
-def test_a_loop_that_spins_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_busy_loop_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.sim.loop.SPIN", 1000)
 
     async def spin() -> None:
@@ -117,7 +114,7 @@ def test_a_loop_that_spins_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("what", ["executor", "descriptor", "thread"])
-def test_the_real_world_is_out_of_reach(what: str) -> None:
+def test_threads_and_descriptors_are_refused(what: str) -> None:
     async def reach() -> None:
         loop = asyncio.get_running_loop()
         if what == "executor":

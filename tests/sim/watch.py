@@ -1,4 +1,4 @@
-"""What is looked at while a seed runs: that no lock is believed in beyond its lease; and a collector of tombstones."""
+"""Background tasks of a simulation run: a lease monitor and an eager tombstone collector."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ LOOK_S = 0.25
 
 
 class LeaseWatch:
-    """One lock of its own on every node, held for long; alone for a lease, a node may not believe in it."""
+    """Holds a lock on every node, and checks that a node isolated for a whole lease considers it invalid."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -32,7 +32,7 @@ class LeaseWatch:
         try:
             await self._look()
         finally:
-            self.alone_since.clear()  # nobody keeps it right any more
+            self.alone_since.clear()  # no longer updated
 
     async def _look(self) -> None:
         while True:
@@ -48,11 +48,11 @@ class LeaseWatch:
             await asyncio.sleep(LOOK_S)
 
     def _alone(self, number: int) -> bool:
-        """No quorum of lock servers has been in reach: nobody can have said yes to a refresh."""
+        """Returns whether the node cannot reach a quorum of lock servers."""
         world, me = self.world, self.world.boxes[number]
         if me.life is None or me.life.frozen:
             return True
-        # A lock server answers as soon as its process runs, long before its node serves clients.
+        # A lock server responds as soon as its process runs, long before its node serves clients.
         others = sum(
             other.life is not None
             and other.life.running
@@ -81,13 +81,13 @@ class LeaseWatch:
     def _judge(self, number: int, box: Box, won_at: float) -> None:
         since = self.alone_since.get(number, self.world.now)
         alone_s = self.world.now - since
-        # A lock won since then says that a quorum was in reach after all.
+        # A lock won since then shows that a quorum was reachable after all.
         if alone_s > LOCK_LEASE_S + 0.5 and won_at <= since:
             self.world.wrong(f"{box.name} believes in a lock after {alone_s:.1f} s alone")
 
 
 async def collect_tombstones(world: World) -> None:
-    """Lets tombstones go as soon as the protocol allows it: decided, synced and alone on every drive."""
+    """Collects tombstones as soon as the protocol allows: when committed, synced and alone on every drive."""
     view: SetView = world.engine(1).cluster.views[0]
     by_id = {box_drive_id(world, path): path for path in world.room.drives}
     while True:
@@ -120,7 +120,7 @@ async def _quietly(ask: object) -> None:
 
 
 def _ripe(world: World) -> list[tuple[bytes, bytes]]:
-    """Keys whose tombstone is all that any drive holds of them."""
+    """Returns the keys for which every drive holds only a tombstone."""
     counts: dict[tuple[bytes, bytes], int] = {}
     for drive in world.room.drives.values():
         catalog = drive.process.catalog if drive.process is not None else None

@@ -1,11 +1,9 @@
-"""A wire that lies: node.runtime.ports.Wire, Pulse and the peer server over delays, cuts, clogs and silence.
+"""The simulated network: connections, streams and heartbeats, with delays and partitions.
 
-Theory of operation. A connection carries messages in order each way. While a direction is cut, or the
-machine at its end has no power, what is sent stays where it is, and goes on when the way is free again
-(a transport repeats what was not acknowledged). Nobody is told of a power-off. A connection whose
-peer has been silent for KEEPALIVE_S is broken by the keepalive, at once when the peer answers that
-it knows no such connection (a new process runs there). A frozen process takes what comes when it goes
-on. What a stream means (ends, aborts, cancelled handlers) is what node.runtime.grpc_wire does.
+A connection delivers messages in order. While a direction is blocked or its target has no power, messages queue,
+and they are delivered when the path is free again. A power-off sends no notification. A connection breaks after
+`KEEPALIVE_S` without a response, or immediately if it reaches a new process. A frozen process receives its messages
+when it thaws. Streams end, abort and cancel their handlers as in node.runtime.grpc_wire.
 """
 
 from __future__ import annotations
@@ -28,13 +26,13 @@ KEEPALIVE_S = {"bulk": 8.0}
 _KEEPALIVE_S = 5.0
 _CONNECT_S = 20.0
 _WATCH_S = 1.0
-_WINDOW = 4  # messages of a stream that may be under way
+_WINDOW = 4  # messages in flight per stream
 _BEAT_BOUND_S = 1.0
 
 
 @dataclass(eq=False, slots=True)
 class Host:
-    """A machine on the network: powered or not, and the process that listens there (None: nobody)."""
+    """A machine on the network, and the process that listens on it, if any."""
 
     name: str
     powered: bool = True
@@ -44,7 +42,7 @@ class Host:
 
 
 class Network:
-    """All hosts and what lies between them. `cut` holds ordered pairs; `clog` delays them."""
+    """All hosts and their links. `cut` holds the blocked (source, target) pairs, and `clog` their extra delays."""
 
     def __init__(self, names: Sequence[str], rng: random.Random) -> None:
         self.rng = rng
@@ -54,7 +52,7 @@ class Network:
         self.messages = 0
         self.on_message: Callable[[str, str], None] = lambda source, target: None
         self._connections: dict[Connection, None] = {}
-        self.context = contextvars.copy_context()  # a message under way is nobody's
+        self.context = contextvars.copy_context()  # a message in flight belongs to no process
 
     def latency_s(self, source: str, target: str) -> float:
         return self.rng.uniform(0.00008, 0.0012) + self.clog.get((source, target), 0.0)
@@ -66,7 +64,6 @@ class Network:
         self.messages += 1
         self.on_message(source, target)
 
-    # ---- what happens to it ----------------------------------------------------------------------
     def block(self, source: str, target: str) -> None:
         self.cut.add((source, target))
 
@@ -75,12 +72,12 @@ class Network:
         self.flush()
 
     def flush(self) -> None:
-        """Whatever waited for a way that is free now goes on."""
+        """Delivers the queued messages whose path is now free."""
         for connection in list(self._connections):
             connection.flush()
 
     def drop_connections(self, first: str, second: str) -> int:
-        """Breaks every connection between two hosts, for both ends; -> how many."""
+        """Resets all connections between two hosts, and returns their number."""
         count = 0
         for connection in list(self._connections):
             if {connection.source, connection.target} == {first, second}:
@@ -89,12 +86,12 @@ class Network:
         return count
 
     def process_ended(self, life: Life) -> None:
-        """The process is gone and its machine lives: the other ends hear of it."""
+        """Resets the connections of a process that ended on a running machine."""
         for connection in list(self._connections):
             connection.end_gone(life)
 
     def start(self, life: Life) -> None:
-        """Begins the keepalive of all connections; `life` is the world's own."""
+        """Starts the keepalive checks in the simulator's own process."""
         life.after(_WATCH_S, self._watch, life)
 
     def _watch(self, life: Life) -> None:
@@ -111,7 +108,7 @@ class Network:
 
 
 class Connection:
-    """node.runtime.ports.WireConnection, both ends of it."""
+    """Implements both ends of `node.runtime.ports.WireConnection`."""
 
     def __init__(self, network: Network, caller: Life, source: str, target: str, lane: str) -> None:
         self.network, self.caller = network, caller
@@ -128,7 +125,6 @@ class Connection:
         self._began = asyncio.get_running_loop().time()
         network.add(self)
 
-    # ---- the port --------------------------------------------------------------------------------
     def open(self, kind: str) -> Stream:
         ours = Stream(self, forward=True, kind=kind)
         theirs = Stream(self, forward=False, kind=kind)
@@ -147,9 +143,8 @@ class Connection:
             self.open_ = False
             self.network.forget(self)
 
-    # ---- messages --------------------------------------------------------------------------------
     def transmit(self, forward: bool, arrive: Callable[[], None]) -> None:
-        """`arrive` is called at the other end, in its life, in order; never when it is gone."""
+        """Calls `arrive` in the process at the other end, in order, unless that process has ended."""
         sender = self.caller if forward else self.callee
         if not self.open_ or sender is None or not sender.alive:
             return
@@ -176,17 +171,17 @@ class Connection:
         host = self.network.hosts[target]
         while backlog:
             soonest = loop.time() + self.network.latency_s(source, target)
-            at = max(soonest, self._last[forward] + 1e-6)  # never past the one before it
+            at = max(soonest, self._last[forward] + 1e-6)  # never overtakes the previous message
             self._last[forward] = at
             work = backlog.popleft()
             loop.call_at(at, self._arrived, forward, host, work, context=self.network.context)
 
     def _arrived(self, forward: bool, host: Host, arrive: Callable[[], None]) -> None:
-        """At the machine: its process takes the message, or nobody does."""
+        """Passes a message that reached the machine to its process."""
         if not self.open_:
             return
         if not host.powered:
-            self._backlog[forward].append(arrive)  # it is repeated until somebody says something
+            self._backlog[forward].append(arrive)  # retransmitted until the host responds
             return
         if forward and self.callee is None:
             if host.life is None or not host.life.alive:
@@ -201,10 +196,9 @@ class Connection:
         receiver.soon(arrive)
 
     def _refused(self, why: str) -> None:
-        """The machine answers that it knows no such connection."""
+        """Resets a connection that the machine does not know."""
         self.break_both(why)
 
-    # ---- breaking --------------------------------------------------------------------------------
     def break_both(self, why: str) -> None:
         if not self.open_:
             return
@@ -243,7 +237,7 @@ class Connection:
 
 
 class Stream:
-    """node.runtime.ports.WireStream of one end."""
+    """Implements one end of `node.runtime.ports.WireStream`."""
 
     def __init__(self, connection: Connection, *, forward: bool, kind: str) -> None:
         self._connection = connection
@@ -264,7 +258,6 @@ class Stream:
     def over(self) -> bool:
         return self._broken is not None or self._over
 
-    # ---- the port --------------------------------------------------------------------------------
     async def send(self, message: bytes) -> None:
         try:
             while self._window <= 0 and self._broken is None:
@@ -319,7 +312,6 @@ class Stream:
         if self._forward:
             self.abort()
 
-    # ---- the other end ---------------------------------------------------------------------------
     def _begin(self) -> None:
         if self._forward and not self._begun:
             self._begun = True
@@ -333,7 +325,7 @@ class Stream:
         self._connection.transmit(self._forward, lambda: other.arrived(what, data))
 
     def arrived(self, what: str, data: bytes) -> None:
-        """In the life of this end: something came from the other."""
+        """Handles a message from the other end."""
         if what == "open":
             self._serve()
         elif what == "message":
@@ -362,7 +354,7 @@ class Stream:
             self._wake()
 
     def caller_gone(self) -> None:
-        """On the listening side: reads end, and a moment later the handler is cancelled."""
+        """Ends the listening side's reads, then cancels its handler."""
         if self._broken is not None:
             return
         self.fail("the caller is gone")
@@ -392,9 +384,8 @@ class Stream:
                 self._broken = TargetFailed("the handler has ended")
 
 
-# ---- what a node is given ----------------------------------------------------------------------------------
 class SimWire:
-    """node.runtime.ports.Wire of one process."""
+    """Implements `node.runtime.ports.Wire` for one process."""
 
     def __init__(self, network: Network, life: Life, name: str) -> None:
         self._network, self._life, self._name = network, life, name
@@ -404,7 +395,7 @@ class SimWire:
 
 
 class SimPeerServer:
-    """node.app.machine.PeerServer."""
+    """Implements `node.app.machine.PeerServer`."""
 
     def __init__(self, network: Network, life: Life, name: str, accept: Accept, beat: Beat) -> None:
         self._host = network.hosts[name]
@@ -421,7 +412,7 @@ class SimPeerServer:
 
 @dataclass(eq=False, slots=True)
 class SimPulse:
-    """node.runtime.ports.HeartbeatSender: one heartbeat after the other, lost where the way is not free."""
+    """Implements `node.runtime.ports.HeartbeatSender`. Heartbeats on a blocked path are lost."""
 
     network: Network
     life: Life

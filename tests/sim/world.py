@@ -1,28 +1,14 @@
-"""A cluster of whole nodes in one process and in virtual time.
+"""A simulated cluster of complete nodes, in one process and in virtual time.
 
-Everything above the ports is the product's, composed by its own node.app.compose: forming, membership, peer
-links with their authentication, locks, the object layer, identity, jobs, the S3 application called through
-ASGI with real signatures, and below it the drive process's server, store, catalog and files. Simulated are
-the clock, randomness, the wire (tests.sim.wire), the disks (tests.sim.drive) and the CPU's threads.
+Everything above the ports is product code, assembled by node.app.compose, and so is the storage engine. The clock,
+randomness, network (tests.sim.wire), disks (tests.sim.drive) and thread pool are simulated.
 
-For a test:
+A test passes an async function to `simulate`. That function starts the cluster, sends requests with `world.client`,
+and injects faults through `power_off`, `kill`, `freeze`, `world.network`, `world.drive` and a host's
+`wall_offset_s`.
 
-    async def scenario(world: World) -> None:
-        await world.start()                       # all nodes on, the cluster formed, every node takes writes
-        answer = await world.client.request(1, "PUT", "/bucket/key", body=b"...")
-        world.power_off(2)                        # silent, and what was not synced is kept, lost or torn
-        world.power_on(2); world.kill(3)          # kill: the process alone; its machine and drives live on
-        world.freeze(4); world.thaw(4)            # the process stands still, and goes on where it was
-        world.boxes[1].wall_offset_s = 3600       # the wall clock jumps
-        world.network.block(a, b); .free(a, b); .clog[a, b] = seconds; .drop_connections(a, b)
-        world.drive(2, 1)                         # SimDrive: .slowness, .disk.full, .disk.before, ...
-        await world.settled(bound_s)              # no node waits, no queue, no undecided write, breakers closed
-
-    simulate(scenario, seed=7)
-
-Two hooks see every step and may cut the power in the middle of it: `world.on_verb(node number, drive,
-frame)` before a verb leaves a node for a drive of its own, `world.network.on_message(source, target)`
-before a message leaves a node. The same seed gives the same run, step by step; `world.trace` says which.
+Two hooks can cut the power in the middle of a request: `world.on_drive_op` runs before each drive operation, and
+`world.network.on_message` before each message. The same seed gives the same run, which `world.trace` identifies.
 """
 
 from __future__ import annotations
@@ -65,12 +51,12 @@ T = TypeVar("T")
 
 NOW_S = 1_700_000_000.0
 ROOT, ROOT_SECRET = "simroot", "simulated-root-secret"
-BOOT_S = 1.5  # from power to the node's process
+BOOT_S = 1.5  # from power-on to the start of the node's process
 STORY_LINES = 5000
 
 
 class SimClock:
-    """node.runtime.ports.Clock: one monotonic time for all, a wall clock for each node."""
+    """Implements `node.runtime.ports.Clock`, with shared monotonic time and a wall clock per node."""
 
     def __init__(self, box: Box) -> None:
         self._box = box
@@ -84,7 +70,7 @@ class SimClock:
 
 
 class SimCpu:
-    """Work of threads is done inline, and answered on a later turn as a thread's would be."""
+    """Runs thread pool work inline, and returns the result in a later loop iteration as a thread would."""
 
     async def run(self, work: Callable[..., T], *arguments: object) -> T:
         await asyncio.sleep(0)
@@ -97,7 +83,7 @@ class SimCpu:
 
 
 class SimWeb:
-    """node.app.machine.WebServer: the application, found by its port."""
+    """Implements `node.app.machine.WebServer` by registering the application under its port."""
 
     def __init__(self, box: Box, life: Life, app: Any, port: int) -> None:
         self._box, self._life, self._app, self._port = box, life, app, port
@@ -110,7 +96,7 @@ class SimWeb:
 
 
 class SimEnding(ShutdownRequest):
-    """`begin` is called once, with the first word."""
+    """A shutdown request that calls `begin` the first time it is made."""
 
     def __init__(self, begin: Callable[[], object]) -> None:
         super().__init__()
@@ -125,7 +111,7 @@ class SimEnding(ShutdownRequest):
 
 @dataclass(eq=False)
 class Box:
-    """One machine: its disks, its wall clock, and the process that runs on it now."""
+    """One machine: its drives, its wall clock and its current process."""
 
     world: World
     number: int
@@ -140,10 +126,10 @@ class Box:
 
     def __post_init__(self) -> None:
         self.apps: dict[int, dict[Life, Any]] = {}  # by port; each worker has one
-        self.workers: dict[Life, SimLine] = {}  # and its node's end of the line to it
+        self.workers: dict[Life, SimLine] = {}  # with the main process's end of each channel
 
     def served(self, port: int) -> tuple[Life, Any] | None:
-        """Whom a client meets who connects now."""
+        """Returns the process and application that a new connection reaches."""
         there = [(life, app) for life, app in self.apps.get(port, {}).items() if life.alive]
         if len(there) > 1:
             return self.world.rng.choice(there)
@@ -154,13 +140,13 @@ class Box:
 
     @property
     def serving(self) -> bool:
-        """Its process runs, is not frozen, and has its engine."""
+        """Whether the process runs, is not frozen and has started its engine."""
         engine = None if self.node is None else self.node.engine
         return self.life is not None and self.life.running and engine is not None and engine.started
 
 
 class World:
-    """See the module. Made by `simulate`."""
+    """The cluster, as created by `simulate`."""
 
     def __init__(
         self,
@@ -202,19 +188,18 @@ class World:
         self.virtual_s = 0.0
         self._trace = hashlib.blake2b(digest_size=16)
 
-    # ---- telling ---------------------------------------------------------------------------------
     @property
     def now(self) -> float:
         return asyncio.get_running_loop().time()
 
     def tell(self, who: str, what: str) -> None:
-        """One line of the story; the same lines in the same order make the same run."""
+        """Appends a line to the run's log and trace."""
         line = f"{self.now:12.6f} {who:10} {what}"
         self.story.append(line)
         self._trace.update(line.encode())
 
     def true_wall_s(self) -> float:
-        """What a right clock shows."""
+        """Returns the correct wall clock time."""
         return NOW_S + self.now
 
     def wrong(self, what: str) -> None:
@@ -223,15 +208,14 @@ class World:
 
     @property
     def trace(self) -> str:
-        """A digest over all that was told, and how many steps and messages there were."""
+        """A digest of the log, with the numbers of steps and messages."""
         loop = asyncio.get_running_loop()
         assert isinstance(loop, SimLoop)
         counts = f"{loop.steps} {self.network.messages} {loop.time():.9f}"
         return f"{self._trace.hexdigest()} {counts}"
 
-    # ---- power -----------------------------------------------------------------------------------
     async def start(self, bound_s: float = 120.0) -> None:
-        """Every machine is switched on; returns when every node takes writes."""
+        """Powers on all machines, and waits until every node accepts writes."""
         self.network.start(self.life)
         for number in self.boxes:
             self.power_on(number)
@@ -239,7 +223,7 @@ class World:
         await self.settled(bound_s)
 
     def power_on(self, number: int) -> None:
-        """The machine boots; its process starts BOOT_S later."""
+        """Powers on a machine. Its process starts about `BOOT_S` later."""
         box = self.boxes[number]
         assert not box.powered
         box.powered = True
@@ -249,7 +233,7 @@ class World:
         self.life.after(BOOT_S * self.rng.uniform(0.7, 1.5), self._boot, number, box.cuts)
 
     def power_off(self, number: int) -> None:
-        """At once and silent; may be called from a hook, in the middle of the node's own code."""
+        """Cuts the power without notifying peers. May be called from a hook, in the middle of the node's own code."""
         box = self.boxes[number]
         assert box.powered
         box.powered = False
@@ -263,7 +247,7 @@ class World:
         self.tell(box.name, "power off")
 
     def kill(self, number: int, restart_after_s: float | None = 0.5) -> None:
-        """The process is killed; drives and machine live on, peers are told, a new process comes unless None."""
+        """Kills the process and resets its connections. It restarts unless `restart_after_s` is None."""
         box = self.boxes[number]
         if box.life is None:
             return
@@ -284,7 +268,7 @@ class World:
             self.life.after(restart_after_s, self._boot, number, box.cuts)
 
     def kill_worker(self, number: int) -> None:
-        """One of those that serve the node's clients, any of them; its node hears of it."""
+        """Kills a random worker of the node."""
         box = self.boxes[number]
         alive = [life for life in box.workers if life.alive]
         if alive:
@@ -297,7 +281,7 @@ class World:
             self.tell(life.name, "worker killed")
 
     def freeze(self, number: int) -> None:
-        """The node's process gets no CPU; its drives' processes do."""
+        """Freezes the node's processes, but not its drive processes."""
         box = self.boxes[number]
         if box.life is not None and box.life.running:
             for life in (box.life, *box.workers):
@@ -394,7 +378,6 @@ class World:
     def _verb(self, drive: SimDrive, frame: bytes) -> None:
         self.on_verb(int(drive.path.split("/")[1].removeprefix("node")), drive, frame)
 
-    # ---- looking ---------------------------------------------------------------------------------
     def drive(self, number: int, disk: int) -> SimDrive:
         return self.boxes[number].drives[disk - 1]
 
@@ -407,26 +390,26 @@ class World:
         return running.engine
 
     async def on(self, number: int, work: Coroutine[Any, Any, T]) -> T:
-        """Runs a coroutine as a task of the node's process."""
+        """Runs a coroutine in the node's process."""
         life = self.boxes[number].life
         assert life is not None
         return await life.spawn(work)
 
     async def until(self, condition: Callable[[], bool], bound_s: float) -> None:
-        """TimeoutError when it does not come true in time."""
+        """Waits for a condition, or raises `TimeoutError`."""
         async with asyncio.timeout(bound_s):
             while not condition():  # noqa: ASYNC110 - of virtual time
                 await asyncio.sleep(0.1)
 
     async def settled(self, bound_s: float) -> None:
-        """Until nothing hinders any node; TimeoutError names what does."""
+        """Waits until the cluster is healthy, or raises `TimeoutError` with the remaining problems."""
         try:
             await self.until(lambda: not self.unrest(), bound_s)
         except TimeoutError:
             raise TimeoutError("; ".join(self.unrest()[:12])) from None
 
     def unrest(self) -> list[str]:
-        """What is not as it is on a calm day: nodes that do not serve, breakers, drives, queues."""
+        """Describes what is unhealthy: nodes, circuit breakers, drives and queues."""
         found: list[str] = []
         for box in self.boxes.values():
             if not box.serving:
@@ -462,9 +445,8 @@ class World:
             found.append(f"{drive.path}: is filling")
         return found
 
-    # ---- the end ---------------------------------------------------------------------------------
     async def finish(self) -> None:
-        """Nothing is sent any more; every task of every process is ended, so that nothing leaks."""
+        """Stops the network and cancels all tasks, so that nothing leaks."""
         for host in self.network.hosts.values():
             host.powered = False
         for box in self.boxes.values():
@@ -491,7 +473,7 @@ class World:
 
 @contextlib.contextmanager
 def _cheap(console: bool) -> Iterator[None]:
-    """Two things that cost real time and seldom are what is simulated: the console and a slow key."""
+    """Patches out two costly things that few scenarios need: the console and slow key derivation."""
     with contextlib.ExitStack() as stack:
         stack.enter_context(
             mock.patch.object(iam.secrets, "Scrypt", lambda **how: Scrypt(**how | {"n": 2}))
@@ -504,7 +486,7 @@ def _cheap(console: bool) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _logged(world: World) -> Iterator[None]:
-    """Log lines of the nodes become lines of the story; an unexpected error is an anomaly."""
+    """Redirects the nodes' log events to the run's log. Errors become anomalies."""
 
     def capture(_logger: Any, method: str, event: Any) -> Any:
         life = current_life()
@@ -542,9 +524,9 @@ def simulate(
     console: bool = False,
     workers: int = 1,
 ) -> World:
-    """Runs the scenario on a fresh world; -> the world. What nobody looked at is an anomaly of it.
+    """Runs the scenario on a new cluster and returns the cluster. Unhandled exceptions become anomalies.
 
-    `sites`: the one of each node, or none at all. `workers`: processes of each node that serve its clients.
+    `sites` names each node's site, if any. `workers` is the number of worker processes per node.
     """
     made: list[World] = []
 
@@ -563,7 +545,7 @@ def simulate(
     gc.disable()
     try:
         with warnings.catch_warnings():
-            # Coroutines of processes that lost power are never awaited: that is the point.
+            # Coroutines of processes that lost power are deliberately never awaited.
             warnings.simplefilter("ignore", RuntimeWarning)
             trace, loop = run(main())
     except Exception as error:
