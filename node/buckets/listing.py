@@ -60,7 +60,7 @@ class _PageEnd:
 class _SetListing:
     """The merged entries of one set up to `reach` (None: to the end)."""
 
-    newest: dict[_Name, drive_ops.Listed]
+    newest: dict[_Name, drive_ops.ListingEntry]
     reach: _PageEnd | None
     proven: set[bytes]  # common prefixes that all responses show as non-empty
 
@@ -130,7 +130,7 @@ class Lister:
         markers: bool = False,
         only: Slots | None = None,
         deadline: float,
-    ) -> tuple[list[drive_ops.Listed], bytes | None]:
+    ) -> tuple[list[drive_ops.ListingEntry], bytes | None]:
         """Returns the live entries in order, and the cursor up to which they are complete (None: the end).
 
         `only` limits each set to the given slots. `markers` includes delete markers.
@@ -142,7 +142,7 @@ class Lister:
             *(self._scan(view, scan, only, deadline) for view in self._cluster.views)
         )
         reach = _nearest(s.reach for s in scanned if s.reach is not None)
-        found: dict[_Name, tuple[SetView, drive_ops.Listed]] = {}
+        found: dict[_Name, tuple[SetView, drive_ops.ListingEntry]] = {}
         proven: set[bytes] = set()
         for view, one in zip(self._cluster.views, scanned, strict=True):
             if not self._cluster.moving:  # else a key may be deleted in its new set
@@ -153,7 +153,7 @@ class Lister:
                     known = found.get(name)
                     if known is None or entry.epoch > known[1].epoch:
                         found[name] = (view, entry)
-        live: list[drive_ops.Listed] = []
+        live: list[drive_ops.ListingEntry] = []
         for name in sorted(found):
             key, (view, entry) = name[0], found[name]
             if entry.kind == _GROUP:
@@ -169,16 +169,16 @@ class Lister:
         return live, None if reach is None else reach.cursor(prefix, delimiter)
 
     async def resolved(
-        self, view: SetView, bucket: str, entry: drive_ops.Listed, deadline: float
-    ) -> drive_ops.Listed:
+        self, view: SetView, bucket: str, entry: drive_ops.ListingEntry, deadline: float
+    ) -> drive_ops.ListingEntry:
         """Returns the entry of the current version of a key whose newest write is in doubt."""
         key = bucket.encode() + b"\0" + entry.key
         former = view.previous_placement(bucket, entry.key.decode())
         found = await self._lookup.locate(view, key, former, deadline=deadline)
         record = found.record
         if record is None:
-            return drive_ops.Listed(entry.key, Kind.TOMBSTONE)
-        return drive_ops.Listed(
+            return drive_ops.ListingEntry(entry.key, Kind.TOMBSTONE)
+        return drive_ops.ListingEntry(
             entry.key,
             record.kind,
             record.epoch,
@@ -252,7 +252,7 @@ def _merge(pages: list[drive_ops.Page]) -> _SetListing:
         for p in pages
         if p.more and p.entries
     )
-    newest: dict[_Name, drive_ops.Listed] = {}
+    newest: dict[_Name, drive_ops.ListingEntry] = {}
     witnesses: dict[bytes, list[bytes]] = {}
     alike = len(pages) == 1
     for page in pages:
@@ -287,13 +287,15 @@ def _group_of(key: bytes, prefix: bytes, delimiter: bytes) -> bytes | None:
     return key[: cut + len(delimiter)] if cut >= 0 else None
 
 
-def _rolled_up(entry: drive_ops.Listed, prefix: bytes, delimiter: bytes) -> drive_ops.Listed:
+def _rolled_up(
+    entry: drive_ops.ListingEntry, prefix: bytes, delimiter: bytes
+) -> drive_ops.ListingEntry:
     """Replaces a live key by its common prefix, if it has one. Drives may have listed it individually."""
     group = _group_of(entry.key, prefix, delimiter)
-    return entry if group is None else drive_ops.Listed(group, _GROUP)
+    return entry if group is None else drive_ops.ListingEntry(group, _GROUP)
 
 
-def _shown(name: str, entry: drive_ops.Listed) -> ListedObject:
+def _shown(name: str, entry: drive_ops.ListingEntry) -> ListedObject:
     return ListedObject(
         key=name,
         size=entry.size,
@@ -305,6 +307,6 @@ def _shown(name: str, entry: drive_ops.Listed) -> ListedObject:
     )
 
 
-def decoded(entry: drive_ops.Listed) -> records.Record:
+def decoded(entry: drive_ops.ListingEntry) -> records.Record:
     """Decodes the record of an entry from a scan with records."""
     return records.decode(entry.record)

@@ -73,7 +73,9 @@ class ScanRound:
             return self._scan
         # The page may be shorter than requested: pages with records also have a byte limit.
         limit = len(page.entries) if page.more else self._scan.limit
-        return msgspec.structs.replace(self._scan, known=drive_ops.digest(page), limit=limit)
+        return msgspec.structs.replace(
+            self._scan, known=drive_ops.listing_digest(page), limit=limit
+        )
 
     async def others(self) -> None:
         """Queries more drives until R have responded or none is left."""
@@ -111,7 +113,7 @@ class ScanRound:
             answer = replies(results.pop(node))
             for slot, data in zip(self._asked[node], answer, strict=False):
                 reply = drive_ops.decode_reply(data)
-                page = self._first if isinstance(reply, drive_ops.Same) else reply
+                page = self._first if isinstance(reply, drive_ops.DigestMatch) else reply
                 if isinstance(page, drive_ops.Page):
                     self.pages[slot] = page
         return len(self.pages) >= self._view.read_quorum

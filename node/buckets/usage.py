@@ -59,7 +59,7 @@ class UsageReader:
         sums = [UsageCounts()] * max(len(buckets), 1)
         until = min(deadline, self._cluster.clock.monotonic() + USAGE_TIMEOUT_S)
         for view in self._cluster.views:
-            answers = await self._of_set(view, drive_ops.Tallies(buckets), until)
+            answers = await self._of_set(view, drive_ops.ReadUsage(buckets), until)
             sums = [
                 _sum(before, _middle([answer[at] for answer in answers]))
                 for at, before in enumerate(sums)
@@ -75,7 +75,7 @@ class UsageReader:
         ]
 
     async def _of_set(
-        self, view: SetView, op: drive_ops.Tallies, deadline: float
+        self, view: SetView, op: drive_ops.ReadUsage, deadline: float
     ) -> list[tuple[UsageCounts, ...]]:
         asked = dict.fromkeys(range(view.n), (op,))
         answers = await call_slots(

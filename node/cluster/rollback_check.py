@@ -105,7 +105,7 @@ class RollbackCheck:
         first = drive not in self._kept
         kept = Marks() if first else self._kept[drive]
         unsent = self._known.beyond(kept)
-        op = drive_ops.Remember(
+        op = drive_ops.StoreWatermarks(
             unsent, pass_rollback_check=pass_rollback_check, include_others=first
         )
         deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
@@ -116,7 +116,7 @@ class RollbackCheck:
             self._kept.pop(drive, None)  # its process may be restarted
             self._gate.look(drive)
             return
-        assert isinstance(reply, drive_ops.Remembered)
+        assert isinstance(reply, drive_ops.RollbackStatus)
         kept.learn_all(unsent)
         self._kept[drive] = kept
         if first:

@@ -239,7 +239,9 @@ class Rebalancer:
         answers = await call_slots(
             self._cluster,
             view,
-            dict.fromkeys(range(view.n), (drive_ops.Entries(scan.after, REDUNDANCY_SCAN_PAGE),)),
+            dict.fromkeys(
+                range(view.n), (drive_ops.ListEntries(scan.after, REDUNDANCY_SCAN_PAGE),)
+            ),
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
         pages = [a[0] for a in answers.values() if a and isinstance(a[0], drive_ops.RawPage)]

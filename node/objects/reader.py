@@ -154,7 +154,7 @@ class Reader:
             self._observer.corrupt_block(f"{location.node}{location.path}")
         if slot in found.answers and slot not in found.holders:
             return  # the drive never had the version, so the write has already queued a repair
-        entry = drive_ops.Enqueue(found.key, record.epoch, (slot,))
+        entry = drive_ops.EnqueueRepair(found.key, record.epoch, (slot,))
         self._cluster.notify_slots(
             found.view,
             found.holders,

@@ -70,7 +70,7 @@ class CommitAttempt:
         self._cluster = cluster
         self.began = cluster.clock.monotonic()  # no drive can have received it earlier
         self._encoded = records.encode(record)
-        self._usual_yes = drive_ops.encode(drive_ops.Committed(True, record.epoch))
+        self._usual_yes = drive_ops.encode(drive_ops.CommitVote(True, record.epoch))
         # Fixed at the first message: votes from two views do not add up to a quorum.
         self._view_number = cluster.view_number_of(view)
         self._shards = shards
@@ -298,7 +298,7 @@ class CommitAttempt:
         for data, alike in raw.items():
             reply = drive_ops.decode_reply(data)
             self._silent.difference_update(alike)
-            if isinstance(reply, drive_ops.Committed):
+            if isinstance(reply, drive_ops.CommitVote):
                 votes = self.yes if reply.accepted else self._refusals(reply)
                 votes.update(alike)
                 self.highest = max(self.highest, reply.highest)
@@ -312,7 +312,7 @@ class CommitAttempt:
                 self._faults |= dict.fromkeys(alike, f"{reply.fault} {reply.detail}")
         self.accepted = len(self.yes) >= self.quorum
 
-    def _refusals(self, vote: drive_ops.Committed) -> set[int]:
+    def _refusals(self, vote: drive_ops.CommitVote) -> set[int]:
         if vote.bucket_gone:
             return self.gone
         age_ms = (self._cluster.clock.monotonic() - self.began) * 1000

@@ -163,13 +163,13 @@ class GroupCommitter:
         marks = []
         for attempt in accepted:
             record = attempt.record
-            marks.append(drive_ops.Mark(attempt.key, record.epoch, attempt.missed))
+            marks.append(drive_ops.CommitNotice(attempt.key, record.epoch, attempt.missed))
             self._writer.epochs.wrote(
                 view.index, attempt.key, record.epoch, is_object=record.kind == Kind.OBJECT
             )
         deadline = self._clock.monotonic() + FINISH_TIMEOUT_S
         self._cluster.notify_slots(
-            view, range(view.n), drive_ops.Decided.of(marks), deadline=deadline
+            view, range(view.n), drive_ops.MarkCommitted.of(marks), deadline=deadline
         )
 
 

@@ -36,7 +36,7 @@ class LockedKey(msgspec.Struct):
     resource: str
     release: bytes  # encoded Release; b"" if `held` is released instead or nothing is held
     held: HeldLock | None = None
-    states: dict[int, drive_ops.State] = {}
+    states: dict[int, drive_ops.KeyState] = {}
     highest: bytes = ep.ZERO
 
     @property
@@ -91,7 +91,7 @@ class KeyLocks:
         resource = resource_of(name)
         request, release = self.requests(resource, deadline)
         fan_out: FanOut[str, bytes] = FanOut()
-        states: dict[int, drive_ops.State] = {}
+        states: dict[int, drive_ops.KeyState] = {}
         reach = self._cluster.reach(view)
         members, round_ = reach.lock_servers, round_of(reach)
         wanted = view.read_quorum if epochs else 0
@@ -187,7 +187,7 @@ class KeyLocks:
         view: SetView,
         fan_out: FanOut[str, bytes],
         round_: Round,
-        states: dict[int, drive_ops.State],
+        states: dict[int, drive_ops.KeyState],
     ) -> None:
         while fan_out.results:
             node = next(iter(fan_out.results))
@@ -211,7 +211,7 @@ class KeyLocks:
         self._with_epochs(view, locked, states)
 
     def _with_epochs(
-        self, view: SetView, locked: LockedKey, states: dict[int, drive_ops.State]
+        self, view: SetView, locked: LockedKey, states: dict[int, drive_ops.KeyState]
     ) -> LockedKey:
         locked.states = states
         for state in states.values():
@@ -264,9 +264,9 @@ def lock_class(name: tuple[str, str]) -> str:
 
 
 def _take_states(
-    states: dict[int, drive_ops.State], member: SetMember, answers: tuple[bytes, ...]
+    states: dict[int, drive_ops.KeyState], member: SetMember, answers: tuple[bytes, ...]
 ) -> None:
     for slot, data in zip(member.slots, answers, strict=False):
         reply = drive_ops.decode_reply(data)
-        if isinstance(reply, drive_ops.State):
+        if isinstance(reply, drive_ops.KeyState):
             states[slot] = reply

@@ -46,7 +46,7 @@ class LocalMember:
         self._locks = locks
         self._epochs = epochs
         self._waiting: set[asyncio.Task[object]] = set()
-        self._decided: dict[tuple[bytes, ...], list[drive_ops.Mark]] = {}  # by drives
+        self._decided: dict[tuple[bytes, ...], list[drive_ops.CommitNotice]] = {}  # by drives
         self._decided_until = 0.0
         self._decided_timer: asyncio.TimerHandle | None = None
         self._decided_due = False  # the notifications go with the next commit
@@ -155,7 +155,7 @@ class LocalMember:
         calls = [
             (
                 drive,
-                drive_ops.encode(drive_ops.Several(tuple([items[index][1] for index in which]))),
+                drive_ops.encode(drive_ops.Batch(tuple([items[index][1] for index in which]))),
             )
             for drive, which in places.items()
         ]
@@ -198,7 +198,7 @@ class LocalMember:
         if not ask.epoch or not ask.drives:
             return
         marks = self._decided.setdefault(ask.drives, [])
-        marks.append(drive_ops.Mark(ask.key, ask.epoch, ask.missed))
+        marks.append(drive_ops.CommitNotice(ask.key, ask.epoch, ask.missed))
         self._decided_until = max(self._decided_until, deadline)
         if len(marks) >= NOTIFY_BATCH_SIZE:
             self._flush_notifications()
@@ -220,7 +220,7 @@ class LocalMember:
             self._decided_timer = None
         gathered, self._decided = self._decided, {}
         for drives, marks in gathered.items():
-            op = drive_ops.encode(drive_ops.Decided.of(marks))
+            op = drive_ops.encode(drive_ops.MarkCommitted.of(marks))
             self._gate.call_group(
                 [(drive, op) for drive in drives],
                 len,

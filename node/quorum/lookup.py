@@ -47,7 +47,7 @@ class LookupResult:
     key: bytes
     record: Record | None
     encoded: bytes
-    answers: dict[int, drive_ops.State]
+    answers: dict[int, drive_ops.KeyState]
     holders: frozenset[int] = frozenset()
     decided: bool = False
     dead: tuple[bytes, ...] = ()
@@ -82,7 +82,7 @@ class _Responses(msgspec.Struct):
 
     view: SetView
     key: bytes
-    states: dict[int, drive_ops.State] = {}
+    states: dict[int, drive_ops.KeyState] = {}
     quorums: dict[bytes, int] = {}
     encoded: dict[bytes, bytes] = {}
     decoded: dict[bytes, Record] = {}
@@ -91,7 +91,7 @@ class _Responses(msgspec.Struct):
     def take(self, answers: Iterable[tuple[int, drive_ops.Reply]]) -> None:
         """Adds (slot, reply) pairs."""
         for slot, state in answers:
-            if not isinstance(state, drive_ops.State):
+            if not isinstance(state, drive_ops.KeyState):
                 continue
             self.states[slot] = state
             self.cleared.pop(slot, None)
@@ -310,7 +310,7 @@ class Lookup:
 
     async def states(
         self, view: SetView, key: bytes, *, deadline: float
-    ) -> dict[int, drive_ops.State]:
+    ) -> dict[int, drive_ops.KeyState]:
         """Returns the raw register states of a key from at least R drives. Raises QuorumLost."""
         asked = _Responses(view, key)
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)

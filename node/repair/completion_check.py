@@ -104,7 +104,9 @@ class CompletionCheck:
             wanted: dict[int, list[drive_ops.DriveOp]] = {}
             for short in lacking:
                 if short.set_index == view.index and short.holders:
-                    entry = drive_ops.Enqueue(short.key, short.epoch, tuple(sorted(short.missed)))
+                    entry = drive_ops.EnqueueRepair(
+                        short.key, short.epoch, tuple(sorted(short.missed))
+                    )
                     for slot in short.holders:
                         wanted.setdefault(slot, []).append(entry)
             if wanted:

@@ -247,7 +247,7 @@ class KeyRepairer:
             for slot in slots:
                 state = next(answers.get(slot, iter(())), None)
                 if (
-                    isinstance(state, drive_ops.State)
+                    isinstance(state, drive_ops.KeyState)
                     and state.highest == found.answers[slot].highest
                 ):
                     found.answers[slot] = state  # otherwise it was overwritten meanwhile
@@ -268,7 +268,7 @@ class KeyRepairer:
             found, set(missed), adopted, self._not_rebuilding(found.view) - set(missed)
         )
         if record is None:
-            promise = drive_ops.Promise(found.key, highest)
+            promise = drive_ops.RestoreFence(found.key, highest)
             return (
                 dict.fromkeys(missed, promise) if adopted is not None and highest > ep.ZERO else {}
             )
@@ -331,7 +331,7 @@ class KeyRepairer:
         record = found.record
         if record is not None:
             missing = tuple(slot for slot in range(found.view.n) if slot not in found.holders)
-            flag = drive_ops.Decided(found.key, record.epoch, missing)
+            flag = drive_ops.MarkCommitted(found.key, record.epoch, missing)
             self._cluster.notify_slots(
                 found.view,
                 found.holders,

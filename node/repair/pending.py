@@ -127,8 +127,10 @@ class PendingQueue:
             return None
         return self._page(page.drive_id, page.view, reply)
 
-    def _page_op(self, after: bytes) -> drive_ops.Pending:
-        return drive_ops.Pending(after, REPAIR_PAGE, writes=self._writes, repairs=not self._writes)
+    def _page_op(self, after: bytes) -> drive_ops.ListPending:
+        return drive_ops.ListPending(
+            after, REPAIR_PAGE, writes=self._writes, repairs=not self._writes
+        )
 
     def _page(self, drive_id: bytes, view: SetView, page: drive_ops.PendingPage) -> QueuePage:
         depth = page.depth_in_doubt if self._writes else page.depth_repair

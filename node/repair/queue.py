@@ -206,7 +206,7 @@ class RepairQueue:
         slots = tuple(sorted(outcome.whole | outcome.below_floor))
         if slots or not outcome.lacking:
             # Only these slots: another drive's entry may list slots that have not been checked yet.
-            forget = drive_ops.Repaired(key, work.entry.epoch, slots)
+            forget = drive_ops.MarkRepaired(key, work.entry.epoch, slots)
             dequeues.setdefault(work.view.index, []).append(forget)
         if outcome.lacking:
             self._backoff.note(key)

@@ -129,15 +129,15 @@ class DriveRebuilder:
             await self._end(drive_id, progress, await self._adopt(view, slot))
 
     # ---- view, floors and bucket fences ----------------------------------------------------------
-    async def _adopt(self, view: SetView, slot: int) -> dict[int, drive_ops.Promised]:
+    async def _adopt(self, view: SetView, slot: int) -> dict[int, drive_ops.FenceState]:
         """Has the other drives adopt the view, copies their bucket fences and returns their promises."""
         if not self._cluster.views_agree():
             raise QuorumLost("an online node does not know of the drive replacement yet")
         others = [other for other in range(view.n) if other != slot]
         answers = await self._repairer.ask(
-            view, dict.fromkeys(others, drive_ops.Adopt(view.number)), self._deadline()
+            view, dict.fromkeys(others, drive_ops.AdoptView(view.number)), self._deadline()
         )
-        adopted = {s: a for s, a in answers.items() if isinstance(a, drive_ops.Promised)}
+        adopted = {s: a for s, a in answers.items() if isinstance(a, drive_ops.FenceState)}
         if len(adopted) < promises_needed(view):
             raise QuorumLost(
                 "no quorum for the rebuild: {len(adopted)} drives responded, {promises_needed(view)} needed"
@@ -189,7 +189,7 @@ class DriveRebuilder:
         """
         answers = await self._repairer.ask(
             view,
-            dict.fromkeys(adopted, drive_ops.Entries(after, REDUNDANCY_SCAN_PAGE, epochs=True)),
+            dict.fromkeys(adopted, drive_ops.ListEntries(after, REDUNDANCY_SCAN_PAGE, epochs=True)),
             self._deadline(),
         )
         pages = [page for page in answers.values() if isinstance(page, drive_ops.RawPage)]
@@ -265,10 +265,13 @@ class DriveRebuilder:
             )
 
     async def _end(
-        self, drive_id: bytes, progress: RebuildProgress, adopted: Mapping[int, drive_ops.Promised]
+        self,
+        drive_id: bytes,
+        progress: RebuildProgress,
+        adopted: Mapping[int, drive_ops.FenceState],
     ) -> None:
         floor = max((promised.floor for promised in adopted.values()), default=ep.ZERO)
-        await self._gate.ask(drive_id, drive_ops.Filled(floor), deadline=self._deadline())
+        await self._gate.ask(drive_id, drive_ops.FinishRebuild(floor), deadline=self._deadline())
         del self.walks[drive_id]
         self._filled.add(drive_id)
         self._log.info("drive rebuild finished", drive=progress.drive, keys=progress.keys)

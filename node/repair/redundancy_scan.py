@@ -242,14 +242,14 @@ class RedundancyScanner:
 
         One drive sends its page and the others compare digests, as in node.buckets.scan_round.
         """
-        ask = drive_ops.Entries(after, REDUNDANCY_SCAN_PAGE)
+        ask = drive_ops.ListEntries(after, REDUNDANCY_SCAN_PAGE)
         able = self._cluster.online(view) - self._cluster.rebuilding_slots(view)
         near = [s for m in self._cluster.reachable(view) for s in m.slots if s in able][:1]
         pages = await self._request_pages(view, near, ask)
         first = next(iter(pages.values()), None)
         if first is not None:
             limit = len(first.entries) if first.more else REDUNDANCY_SCAN_PAGE
-            ask = drive_ops.Entries(after, limit, known=drive_ops.raw_digest(first))
+            ask = drive_ops.ListEntries(after, limit, known=drive_ops.entries_digest(first))
         for _ in range(_TIMES_ASKED):
             lacking = [slot for slot in range(view.n) if slot not in pages]
             for slot, page in (await self._request_pages(view, lacking, ask)).items():
@@ -266,7 +266,7 @@ class RedundancyScanner:
         return pages
 
     async def _request_pages(
-        self, view: SetView, slots: Iterable[int], ask: drive_ops.Entries
+        self, view: SetView, slots: Iterable[int], ask: drive_ops.ListEntries
     ) -> dict[int, drive_ops.RawPage]:
         found = await call_slots(
             self._cluster,
@@ -363,7 +363,9 @@ class RedundancyScanner:
         for at, seen in enumerate(doubts):
             replies = {slot: given[at] for slot, given in answers.items()}
             states = {
-                slot: state for slot, state in replies.items() if isinstance(state, drive_ops.State)
+                slot: state
+                for slot, state in replies.items()
+                if isinstance(state, drive_ops.KeyState)
             }
             corrupt = {slot for slot, reply in replies.items() if _is_lost(reply)}
             newest = {slot: s.entries[-1] for slot, s in states.items() if s.entries}

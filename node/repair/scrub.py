@@ -133,7 +133,7 @@ class Scrubber:
         each.marked_at = self._clock.monotonic()
         await self._gate.ask(
             each.drive.drive_id,
-            drive_ops.ScrubMark(state),
+            drive_ops.SaveScrubState(state),
             deadline=each.marked_at + REPAIR_DEADLINE_S,
         )
 
@@ -231,7 +231,9 @@ class Scrubber:
     async def _held(self, each: _ScrubPass, key: bytes, epoch: bytes) -> bool:
         """Returns whether the version still exists. Its file may have been deleted with it during the check."""
         state = await self._ask(each, drive_ops.Read(key))
-        return isinstance(state, drive_ops.State) and any(e.epoch == epoch for e in state.entries)
+        return isinstance(state, drive_ops.KeyState) and any(
+            e.epoch == epoch for e in state.entries
+        )
 
     async def _ask(self, each: _ScrubPass, op: drive_ops.DriveOp) -> drive_ops.Reply:
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
@@ -253,7 +255,7 @@ class Scrubber:
         if reason != "missing":
             self._observer.corrupt_block(each.place)
         self._log.warning("scrub found damaged data", drive=each.place, reason=reason)
-        entry = drive_ops.Enqueue(key, epoch, (each.slot,))
+        entry = drive_ops.EnqueueRepair(key, epoch, (each.slot,))
         self._cluster.notify_slots(
             each.view,
             range(each.view.n),

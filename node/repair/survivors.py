@@ -46,7 +46,7 @@ async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[b
         for epoch, entry, holders in _undecided(states):  # type: ignore[arg-type]
             record = records.decode(entry.record)
             stands = len(holders) >= (record.k if record.kind == Kind.OBJECT else 1)
-            op = drive_ops.Decided(key, epoch) if stands else drive_ops.Discard(key, epoch)
+            op = drive_ops.MarkCommitted(key, epoch) if stands else drive_ops.Discard(key, epoch)
             dropped += not stands
             for slot in holders:
                 wanted.setdefault(slot, []).append(op)
@@ -58,14 +58,14 @@ async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[b
 
 
 def _is_state(reply: drive_ops.Reply) -> bool:
-    return isinstance(reply, drive_ops.State)
+    return isinstance(reply, drive_ops.KeyState)
 
 
 def _undecided(
-    states: Mapping[int, drive_ops.State],
-) -> list[tuple[bytes, drive_ops.HeldEntry, frozenset[int]]]:
+    states: Mapping[int, drive_ops.KeyState],
+) -> list[tuple[bytes, drive_ops.StoredEntry, frozenset[int]]]:
     """Returns the writes above the newest committed one, newest first, with their holders."""
-    held: dict[bytes, tuple[drive_ops.HeldEntry, set[int]]] = {}
+    held: dict[bytes, tuple[drive_ops.StoredEntry, set[int]]] = {}
     decided = b""
     for slot, state in states.items():
         for entry in state.entries:

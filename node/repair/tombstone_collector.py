@@ -140,14 +140,16 @@ class TombstoneCollector:
             return None
         reply = await self._gate.ask(
             drives[progress.walks % len(drives)],
-            drive_ops.Tombstones(progress.after, COLLECT_PAGE, self._clock.now() - COLLECT_AFTER_S),
+            drive_ops.ListTombstones(
+                progress.after, COLLECT_PAGE, self._clock.now() - COLLECT_AFTER_S
+            ),
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
         return reply if isinstance(reply, drive_ops.TombstonePage) else None
 
     async def _collectable(self, view: SetView, tombstones: list[Tombstone]) -> list[Tombstone]:
         """Returns the tombstones that satisfy the collection rule. Raises QuorumLost unless all drives respond."""
-        ask = drive_ops.Standing(tuple(tombstones))
+        ask = drive_ops.CheckTombstones(tuple(tombstones))
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         answers = await self._repairer.ask(view, dict.fromkeys(range(view.n), ask), deadline)
         kinds = [
@@ -179,7 +181,7 @@ class TombstoneCollector:
         self._cluster.notify_slots(
             view,
             mine,
-            drive_ops.Enqueue(key, epoch, slots),
+            drive_ops.EnqueueRepair(key, epoch, slots),
             deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
         )
 
@@ -192,7 +194,7 @@ class TombstoneCollector:
             return
         for tombstone in due:
             del progress.ripe[tombstone]  # if a drive keeps it, it becomes a candidate again
-        op = drive_ops.Collect(*due[0], tuple(due[1:]))
+        op = drive_ops.CollectTombstones(*due[0], tuple(due[1:]))
         answers = await self._repairer.ask(
             view, dict.fromkeys(range(view.n), op), now + REPAIR_DEADLINE_S
         )

@@ -26,7 +26,7 @@ async def verify_shards(cluster: Cluster, found: LookupResult, bucket: str) -> N
             continue
         intact, damaged = await _check(cluster, found, part)
         if damaged:
-            entry = drive_ops.Enqueue(found.key, record.epoch, tuple(sorted(damaged)))
+            entry = drive_ops.EnqueueRepair(found.key, record.epoch, tuple(sorted(damaged)))
             deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
             cluster.notify_slots(view, found.holders, entry, deadline=deadline)
         if len(intact) < needed:

@@ -51,6 +51,6 @@ class ActiveReads:
             }
             data_ids = tuple(wanted)
             for at in range(0, len(data_ids), KEEP_BATCH_SIZE):
-                keep = drive_ops.ShardKeep(data_ids[at : at + KEEP_BATCH_SIZE])
+                keep = drive_ops.ShardPin(data_ids[at : at + KEEP_BATCH_SIZE])
                 asked = dict.fromkeys(range(view.n), (keep,))
                 await call_slots(self._cluster, view, asked, deadline=deadline)

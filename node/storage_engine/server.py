@@ -32,7 +32,12 @@ from node.storage_engine.store import DriveOptions, ReplyChannel, Store
 DRIVE_ID_BYTES = 16
 NO_DRIVE = bytes(DRIVE_ID_BYTES)
 _DIRECTORY_OPS = frozenset(
-    {drive_ops.FormatRead, drive_ops.FormatWrite, drive_ops.Retire, drive_ops.Believe}
+    {
+        drive_ops.FormatRead,
+        drive_ops.FormatWrite,
+        drive_ops.RetireContents,
+        drive_ops.AcceptRollback,
+    }
 )
 _CLOSE_S = 2.0
 _DAMAGED = frozenset({DriveFault.CORRUPT, DriveFault.ROLLED_BACK})
@@ -112,15 +117,17 @@ class Server:
 
     def _other(self, call: int, drive_id: bytes, op: drive_ops.DriveOp) -> drive_ops.Reply | None:
         """Handles an operation that is not for the catalog. Returns None if the reply is sent later."""
-        if self.condemned is not None and not isinstance(op, drive_ops.Retire | drive_ops.Believe):
+        if self.condemned is not None and not isinstance(
+            op, drive_ops.RetireContents | drive_ops.AcceptRollback
+        ):
             raise DriveError(self._verdict(), self.condemned.detail)
-        if self.store is None and isinstance(op, drive_ops.Check | drive_ops.FormatRead):
+        if self.store is None and isinstance(op, drive_ops.HealthCheck | drive_ops.FormatRead):
             self.try_open()
         store = self.store
         if store is None or type(op) in _DIRECTORY_OPS:
             return self._without_store(drive_id, op)
         if drive_id != store.drive_id and not (
-            drive_id == NO_DRIVE and isinstance(op, drive_ops.Check)
+            drive_id == NO_DRIVE and isinstance(op, drive_ops.HealthCheck)
         ):
             raise DriveError(
                 DriveFault.WRONG_DRIVE, f"this is {store.drive_id.hex()}, not {drive_id.hex()}"
@@ -188,7 +195,7 @@ class Server:
                 return drive_ops.Blob(layout.read_format(self._options.path))
             case drive_ops.FormatWrite():
                 return self._format(drive_id, op.data)
-            case drive_ops.Retire():
+            case drive_ops.RetireContents():
                 self._close_if_damaged()
                 if self.store is not None or self._closed.fault not in _DAMAGED:
                     why = "it can be opened" if self.store is not None else str(self._closed)
@@ -196,18 +203,18 @@ class Server:
                 layout.retire(self._options.path)
                 self._closed = DriveError(DriveFault.UNFORMATTED)
                 return drive_ops.Done()
-            case drive_ops.Believe():
+            case drive_ops.AcceptRollback():
                 return self._believe(op)
-            case drive_ops.Check() if drive_id == NO_DRIVE and self._unformatted():
+            case drive_ops.HealthCheck() if drive_id == NO_DRIVE and self._unformatted():
                 # Write nothing to an unformatted drive.
                 space = layout.FreeSpace(self._options.path, self._options.reserve)
                 total, free = space.refresh()
-                return drive_ops.Usage(
+                return drive_ops.DriveUsage(
                     total, free, 0, 0, 0, 0.0, reserve_bytes=space.reserve_bytes, formatted=False
                 )
         raise self._closed
 
-    def _believe(self, op: drive_ops.Believe) -> drive_ops.Reply:
+    def _believe(self, op: drive_ops.AcceptRollback) -> drive_ops.Reply:
         self._close_if_damaged()
         is_open = self.store is not None
         if is_open or self._closed.fault is not DriveFault.ROLLED_BACK:

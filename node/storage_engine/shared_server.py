@@ -33,7 +33,7 @@ from node.storage_engine.worker_handoff import HANDOFF_MESSAGE
 _CALL_BITS = 32
 _CALL = (1 << _CALL_BITS) - 1
 _SEND_TIMEOUT_S = 0.5
-_CHECK = int(drive_ops.Check.__struct_config__.tag)  # type: ignore[arg-type]
+_CHECK = int(drive_ops.HealthCheck.__struct_config__.tag)  # type: ignore[arg-type]
 _STAGES = frozenset(
     int(op.__struct_config__.tag)  # type: ignore[arg-type]
     for op in (drive_ops.StageOpen, drive_ops.StageSync, drive_ops.StageDrop)

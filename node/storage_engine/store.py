@@ -39,11 +39,11 @@ RECHECK_WINDOW_S = 3.0
 DRIVE_RETIRED_KEEP_S = 7 * 86400.0  # how long retired data is kept after a rebuild finishes
 
 _ALLOWED_BEFORE_ROLLBACK_CHECK = (
-    drive_ops.Remember,
-    drive_ops.Check,
+    drive_ops.StoreWatermarks,
+    drive_ops.HealthCheck,
     drive_ops.FormatRead,
     drive_ops.FormatWrite,
-    drive_ops.Retire,
+    drive_ops.RetireContents,
     drive_ops.IdentityRead,
     drive_ops.IdentityWrite,
 )
@@ -157,33 +157,33 @@ class Store:
             drive_ops.Fence: keys.fence,
             drive_ops.Commit: keys.commit,
             drive_ops.CommitCopy: keys.commit,
-            drive_ops.Decided: keys.decided,
+            drive_ops.MarkCommitted: keys.decided,
             drive_ops.Discard: keys.discard,
             drive_ops.Repair: keys.repair,
-            drive_ops.Collect: keys.collect,
+            drive_ops.CollectTombstones: keys.collect,
             drive_ops.BucketFence: keys.bucket_fence,
-            drive_ops.Adopt: keys.adopt,
-            drive_ops.Promise: keys.promise,
-            drive_ops.Repaired: keys.repaired,
-            drive_ops.Enqueue: keys.enqueue,
+            drive_ops.AdoptView: keys.adopt,
+            drive_ops.RestoreFence: keys.promise,
+            drive_ops.MarkRepaired: keys.repaired,
+            drive_ops.EnqueueRepair: keys.enqueue,
             drive_ops.Scan: scans.scan,
-            drive_ops.Entries: scans.entries,
-            drive_ops.Pending: scans.pending,
-            drive_ops.Tombstones: scans.tombstones,
-            drive_ops.Standing: keys.standing,
+            drive_ops.ListEntries: scans.entries,
+            drive_ops.ListPending: scans.pending,
+            drive_ops.ListTombstones: scans.tombstones,
+            drive_ops.CheckTombstones: keys.standing,
             drive_ops.Scrub: scrubs.page,
-            drive_ops.ScrubMark: scrubs.mark,
-            drive_ops.Filled: self._filled,
-            drive_ops.ShardKeep: self._keep,
-            drive_ops.Tallies: self.catalog.tallies.report,
+            drive_ops.SaveScrubState: scrubs.mark,
+            drive_ops.FinishRebuild: self._filled,
+            drive_ops.ShardPin: self._keep,
+            drive_ops.ReadUsage: self.catalog.tallies.report,
             drive_ops.Recount: self.catalog.tallies.recount,
-            drive_ops.Remember: self._watermarks.remember,
+            drive_ops.StoreWatermarks: self._watermarks.remember,
         }
 
     # ---- the serving thread ------------------------------------------------------------------------
     def run_catalog_op(self, op: drive_ops.DriveOp) -> tuple[drive_ops.Reply, bool] | None:
         """Runs a catalog operation and returns (reply, wait for flush), or None for a file operation."""
-        if type(op) is drive_ops.Several:
+        if type(op) is drive_ops.Batch:
             return run_batched_ops(self.run_catalog_op, op)
         function = self._handlers.get(type(op))
         if not self._rollback_checked and not isinstance(op, _ALLOWED_BEFORE_ROLLBACK_CHECK):
@@ -225,7 +225,7 @@ class Store:
                 self.files.run(self._identity.read, finish)
             case drive_ops.IdentityWrite():
                 self.files.run(partial(self._identity.write, op, self._space), finish)
-            case drive_ops.Check():
+            case drive_ops.HealthCheck():
                 threading.Thread(
                     target=self._check, args=(finish,), name="check", daemon=True
                 ).start()
@@ -267,7 +267,7 @@ class Store:
         elif changed and not waiting and not here:
             self._syncer.touch()
 
-    def _filled(self, op: drive_ops.Filled) -> tuple[drive_ops.Reply, bool]:
+    def _filled(self, op: drive_ops.FinishRebuild) -> tuple[drive_ops.Reply, bool]:
         answer = self._keys.filled(op)
         layout.mark_retired_spent(self._options.path)
         return answer
@@ -275,7 +275,7 @@ class Store:
     def _owned(self, data_id: bytes) -> bool:
         return data_id in self.catalog.staged or self.catalog.data(data_id) is not None
 
-    def _keep(self, op: drive_ops.ShardKeep) -> tuple[drive_ops.Reply, bool]:
+    def _keep(self, op: drive_ops.ShardPin) -> tuple[drive_ops.Reply, bool]:
         self._unlinks.are_read(op.data_ids)
         return drive_ops.Done(), False
 
@@ -370,7 +370,7 @@ class Store:
             f"part of the catalog is unreadable; rebuild the drive with `holdfast drive rebuild` ({damage})",
         )
 
-    def _usage(self) -> drive_ops.Usage:
+    def _usage(self) -> drive_ops.DriveUsage:
         if (damage := self.damage) is not None:
             raise damage
         path = self._options.path
@@ -391,7 +391,7 @@ class Store:
         self._ballast.balance()
         total, free = self._space.refresh()
         catalog = self.catalog
-        return drive_ops.Usage(
+        return drive_ops.DriveUsage(
             total,
             free,
             catalog.engine.keys_estimate(),

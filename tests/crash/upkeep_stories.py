@@ -78,7 +78,7 @@ async def _lose_a_shard(world: CrashWorld) -> None:
     found = await world.on(
         3, lambda o, d: node.engine.data_path.lookup.find(view, encoded, deadline=d)
     )
-    entry = drive_ops.Enqueue(encoded, found.record.epoch, (slot,))
+    entry = drive_ops.EnqueueRepair(encoded, found.record.epoch, (slot,))
     await world.on(
         3,
         lambda o, d: node.engine.data_path.repairer.ask(

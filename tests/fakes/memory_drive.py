@@ -175,26 +175,26 @@ class MemoryDrive:
             drive_ops.Fence: keys.fence,
             drive_ops.Commit: keys.commit,
             drive_ops.CommitCopy: keys.commit,
-            drive_ops.Decided: keys.decided,
+            drive_ops.MarkCommitted: keys.decided,
             drive_ops.Discard: keys.discard,
             drive_ops.Repair: keys.repair,
-            drive_ops.Collect: keys.collect,
+            drive_ops.CollectTombstones: keys.collect,
             drive_ops.BucketFence: keys.bucket_fence,
-            drive_ops.Adopt: keys.adopt,
-            drive_ops.Promise: keys.promise,
-            drive_ops.Repaired: keys.repaired,
-            drive_ops.Enqueue: keys.enqueue,
+            drive_ops.AdoptView: keys.adopt,
+            drive_ops.RestoreFence: keys.promise,
+            drive_ops.MarkRepaired: keys.repaired,
+            drive_ops.EnqueueRepair: keys.enqueue,
             drive_ops.Scan: scans.scan,
-            drive_ops.Entries: scans.entries,
-            drive_ops.Pending: scans.pending,
-            drive_ops.Tombstones: scans.tombstones,
-            drive_ops.Standing: keys.standing,
-            drive_ops.Filled: keys.filled,
-            drive_ops.Tallies: self.catalog.tallies.report,
+            drive_ops.ListEntries: scans.entries,
+            drive_ops.ListPending: scans.pending,
+            drive_ops.ListTombstones: scans.tombstones,
+            drive_ops.CheckTombstones: keys.standing,
+            drive_ops.FinishRebuild: keys.filled,
+            drive_ops.ReadUsage: self.catalog.tallies.report,
             drive_ops.Recount: self.catalog.tallies.recount,
             drive_ops.Scrub: scrubs.page,
-            drive_ops.ShardKeep: self._keep,
-            drive_ops.ScrubMark: scrubs.mark,
+            drive_ops.ShardPin: self._keep,
+            drive_ops.SaveScrubState: scrubs.mark,
         }
         self.stages: dict[bytes, bytearray] = {}
         self._identity_version = 0
@@ -269,9 +269,9 @@ class MemoryDrive:
         """Returns the reply, and whether it must wait for a flush."""
         drive_id, op = frame[:16], drive_ops.decode_op(frame[16:])
         try:
-            if drive_id != self.disk.drive_id and not isinstance(op, drive_ops.Check):
+            if drive_id != self.disk.drive_id and not isinstance(op, drive_ops.HealthCheck):
                 raise DriveError(DriveFault.WRONG_DRIVE, "another drive")
-            if isinstance(op, drive_ops.Several):
+            if isinstance(op, drive_ops.Batch):
                 return run_batched_ops(self._done, op)
             return self._done(op)
         except DriveError as error:
@@ -308,7 +308,7 @@ class MemoryDrive:
             loop = asyncio.get_running_loop()
             loop.call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._unlink_due)
 
-    def _keep(self, op: drive_ops.ShardKeep) -> tuple[drive_ops.Reply, bool]:
+    def _keep(self, op: drive_ops.ShardPin) -> tuple[drive_ops.Reply, bool]:
         self._unlinks.are_read(op.data_ids)
         asyncio.get_running_loop().call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._unlink_due)
         return drive_ops.Done(), False
@@ -382,8 +382,8 @@ class MemoryDrive:
                     self._identity_version = op.version
             case drive_ops.ShardScan():
                 return self._scan(op), False
-            case drive_ops.Check():
-                usage = drive_ops.Usage(
+            case drive_ops.HealthCheck():
+                usage = drive_ops.DriveUsage(
                     1 << 40,
                     1 << 39,
                     0,

@@ -89,7 +89,7 @@ class Oracle:
                 state, answer = reg.commit(state, self.floor, got.base, entry)
             case drive_ops.Fence():
                 state = reg.fence(state, op.epoch)
-            case drive_ops.Decided():
+            case drive_ops.MarkCommitted():
                 state, _ = reg.decided(state, op.epoch)
             case drive_ops.Discard():
                 found = state.find(op.epoch)
@@ -99,7 +99,7 @@ class Oracle:
                 got = rec.decode(op.record)
                 entry = Entry(got.epoch, True, (op.record, op.shard))
                 state, _, answer = reg.repair(state, self.floor, entry)
-            case drive_ops.Collect():
+            case drive_ops.CollectTombstones():
                 found = state.find(op.epoch)
                 if found and rec.decode(found.payload[0]).kind == rec.Kind.TOMBSTONE:
                     after, self.floor = reg.collect(state, self.floor, op.epoch)
@@ -109,15 +109,15 @@ class Oracle:
         self.keys[key] = state
         return answer
 
-    def answer(self, key: bytes) -> drive_ops.State:
+    def answer(self, key: bytes) -> drive_ops.KeyState:
         state = self.keys.get(key, Register())
         entries = tuple(
-            drive_ops.HeldEntry(
+            drive_ops.StoredEntry(
                 e.epoch, rec.decode(e.payload[0]).base, e.decided, e.payload[0], e.payload[1]
             )
             for e in state.entries
         )
-        return drive_ops.State(reg.highest_answered(state, self.floor), self.floor, entries)
+        return drive_ops.KeyState(reg.highest_answered(state, self.floor), self.floor, entries)
 
 
 @st.composite
@@ -132,14 +132,14 @@ def messages(draw: st.DrawFn) -> drive_ops.DriveOp:
     if kind < 5:
         return drive_ops.Commit(key, record(of, base, tombstone=tombstone, shard=shard), shard)
     if kind < 7:
-        return drive_ops.Decided(key, of)
+        return drive_ops.MarkCommitted(key, of)
     if kind == 7:
         return drive_ops.Fence(key, of)
     if kind == 8:
         return drive_ops.Discard(key, of)
     if kind == 9:
         return drive_ops.Repair(key, record(of, base, tombstone=tombstone, shard=shard), shard)
-    return drive_ops.Collect(key, of)
+    return drive_ops.CollectTombstones(key, of)
 
 
 class Drive:
@@ -157,10 +157,10 @@ class Drive:
             drive_ops.Read: self.keys.read,
             drive_ops.Commit: self.keys.commit,
             drive_ops.Fence: self.keys.fence,
-            drive_ops.Decided: self.keys.decided,
+            drive_ops.MarkCommitted: self.keys.decided,
             drive_ops.Discard: self.keys.discard,
             drive_ops.Repair: self.keys.repair,
-            drive_ops.Collect: self.keys.collect,
+            drive_ops.CollectTombstones: self.keys.collect,
         }
         self.synced = self.log_sizes()
 
@@ -218,10 +218,10 @@ def step(one: Drive, oracle: Oracle, op: drive_ops.DriveOp) -> None:
     try:
         reply, _ = one.verbs[type(op)](op)
     except DriveError:
-        assert isinstance(op, drive_ops.Discard | drive_ops.Collect)
+        assert isinstance(op, drive_ops.Discard | drive_ops.CollectTombstones)
         return
     if isinstance(op, drive_ops.Commit):
-        assert isinstance(reply, drive_ops.Committed)
+        assert isinstance(reply, drive_ops.CommitVote)
         assert reply.accepted == expected
         assert reply.highest == oracle.answer(op.key).highest
     elif isinstance(op, drive_ops.Repair):
@@ -252,7 +252,9 @@ def _twice_around_a_collection() -> list[list[drive_ops.DriveOp]]:
     """Repeats a delete after its tombstone was collected. It is accepted, and the highest epoch is the floor."""
     key, of = KEYS[0], epoch(2, 2)
     commit = drive_ops.Commit(key, record(of, epoch(1, 1), tombstone=True, shard=b""))
-    return [[commit, drive_ops.Decided(key, of), drive_ops.Collect(key, of), commit]]
+    return [
+        [commit, drive_ops.MarkCommitted(key, of), drive_ops.CollectTombstones(key, of), commit]
+    ]
 
 
 @QUIET
@@ -295,7 +297,7 @@ def test_response_waits_only_for_unsynced_state(
                 step(one, oracle, op)
             for key in KEYS:
                 reply, waits = one.keys.read(drive_ops.Read(key))
-                assert isinstance(reply, drive_ops.State)
+                assert isinstance(reply, drive_ops.KeyState)
                 before = durable.answer(key)
                 known = {e.epoch for e in before.entries}
                 new = {e.epoch for e in reply.entries} - known
@@ -348,7 +350,7 @@ def test_file_is_kept_while_a_record_references_it(steps: list[tuple[str, bytes]
                 case "repair":
                     op = drive_ops.Repair(key, _described(of, base, data_id))
                 case "decided":
-                    op = drive_ops.Decided(key, of)
+                    op = drive_ops.MarkCommitted(key, of)
                 case _:
                     op = drive_ops.Discard(key, of)
             held = {e.epoch for e in one.catalog.load(key).entries}

@@ -61,11 +61,11 @@ class Listing:
         name = rec.catalog_key(bucket, key)
         self.keys.commit(drive_ops.Commit(name, rec.encode(record)))
         if kind != UNDECIDED:
-            self.keys.decided(drive_ops.Decided(name, epoch))
+            self.keys.decided(drive_ops.MarkCommitted(name, epoch))
 
-    def pages(self, op: drive_ops.Scan) -> list[drive_ops.Listed]:
+    def pages(self, op: drive_ops.Scan) -> list[drive_ops.ListingEntry]:
         """Returns the entries of all pages."""
-        found: list[drive_ops.Listed] = []
+        found: list[drive_ops.ListingEntry] = []
         after = op.after
         while True:
             page, _ = self.scans.scan(
@@ -138,8 +138,8 @@ def test_concatenated_pages_match_the_model(
             assert rec.decode(entry.record).etag == entry.etag == entry.key.decode()
     page, _ = listing.scans.scan(op)
     assert isinstance(page, drive_ops.Page)
-    same, _ = listing.scans.scan(rec.replace(op, known=drive_ops.digest(page)))
-    assert isinstance(same, drive_ops.Same)
+    same, _ = listing.scans.scan(rec.replace(op, known=drive_ops.listing_digest(page)))
+    assert isinstance(same, drive_ops.DigestMatch)
 
 
 def test_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
@@ -152,15 +152,17 @@ def test_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
     bucket = f"bucket{listing.number:05d}"
     more = drive_ops.Page(pages[-1].entries, True)
     for other in (*pages[:-1], more):
-        answer, _ = listing.scans.scan(drive_ops.Scan(bucket, known=drive_ops.digest(other)))
+        answer, _ = listing.scans.scan(
+            drive_ops.Scan(bucket, known=drive_ops.listing_digest(other))
+        )
         assert answer == pages[-1]
 
 
 def test_raw_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
     keys = {"a": OBJECT, "b": UNDECIDED, "c": TOMBSTONE}
     older, start = (listing.bucket(keys).encode() for _ in range(2))
-    other, _ = listing.scans.entries(drive_ops.Entries(older))
-    page, _ = listing.scans.entries(drive_ops.Entries(start))
+    other, _ = listing.scans.entries(drive_ops.ListEntries(older))
+    page, _ = listing.scans.entries(drive_ops.ListEntries(start))
     assert isinstance(page, drive_ops.RawPage) and isinstance(other, drive_ops.RawPage)
     for known, same in (
         (page, True),
@@ -169,14 +171,16 @@ def test_raw_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
         (other, False),
     ):
         answer, _ = listing.scans.entries(
-            drive_ops.Entries(start, known=drive_ops.raw_digest(known))
+            drive_ops.ListEntries(start, known=drive_ops.entries_digest(known))
         )
         assert isinstance(answer, drive_ops.RawPage) and answer.same == same
         assert answer.entries == (() if same else page.entries)
         assert answer.floor == page.floor
-    first, _ = listing.scans.entries(drive_ops.Entries(start, 2))
+    first, _ = listing.scans.entries(drive_ops.ListEntries(start, 2))
     assert isinstance(first, drive_ops.RawPage) and first.more
-    again, _ = listing.scans.entries(drive_ops.Entries(start, 2, known=drive_ops.raw_digest(first)))
+    again, _ = listing.scans.entries(
+        drive_ops.ListEntries(start, 2, known=drive_ops.entries_digest(first))
+    )
     assert isinstance(again, drive_ops.RawPage) and again.same
 
     # A corrupt row changes the digest.
@@ -185,7 +189,9 @@ def test_raw_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
     value = engine.get(rows.REGISTER + key)
     assert value is not None
     engine.write({rows.REGISTER + key: value[:-9] + bytes((value[-9] ^ 1,)) + value[-8:]}, {})
-    rotten, _ = listing.scans.entries(drive_ops.Entries(start, known=drive_ops.raw_digest(page)))
+    rotten, _ = listing.scans.entries(
+        drive_ops.ListEntries(start, known=drive_ops.entries_digest(page))
+    )
     assert isinstance(rotten, drive_ops.RawPage) and not rotten.same
     assert (rotten.entries[0].key, rotten.entries[0].newest) == (key, b"")
 
@@ -196,7 +202,7 @@ def test_raw_entries_and_pending_work_are_paginated(listing: Listing) -> None:
     walked: list[drive_ops.RawEntry] = []
     after = start
     while not walked or walked[-1].key < start + b"k9":
-        page, _ = listing.scans.entries(drive_ops.Entries(after, 7))
+        page, _ = listing.scans.entries(drive_ops.ListEntries(after, 7))
         assert isinstance(page, drive_ops.RawPage)
         walked.extend(page.entries)
         after = page.entries[-1].key
@@ -206,12 +212,12 @@ def test_raw_entries_and_pending_work_are_paginated(listing: Listing) -> None:
     assert {k for k, e in mine.items() if not e.decided} == {f"k{i}" for i in range(20) if i % 3}
 
     queued = rec.catalog_key(bucket, "k0")
-    listing.keys.enqueue(drive_ops.Enqueue(queued, mine["k0"].newest, (4, 2)))
-    listing.keys.enqueue(drive_ops.Enqueue(queued, mine["k0"].newest, (3,)))
+    listing.keys.enqueue(drive_ops.EnqueueRepair(queued, mine["k0"].newest, (4, 2)))
+    listing.keys.enqueue(drive_ops.EnqueueRepair(queued, mine["k0"].newest, (3,)))
     pending: list[drive_ops.PendingEntry] = []
     after = start
     while True:
-        one, _ = listing.scans.pending(drive_ops.Pending(after, 3))
+        one, _ = listing.scans.pending(drive_ops.ListPending(after, 3))
         assert isinstance(one, drive_ops.PendingPage)
         pending.extend(one.entries)
         if not one.more:
@@ -223,8 +229,8 @@ def test_raw_entries_and_pending_work_are_paginated(listing: Listing) -> None:
     }
     assert [(e.key, e.missed) for e in ours if e.decided] == [(queued, (2, 3, 4))]
     depth = one.depth_repair
-    listing.keys.repaired(drive_ops.Repaired(queued, mine["k0"].newest))
-    listing.keys.repaired(drive_ops.Repaired(queued, mine["k0"].newest))
-    after_repair, _ = listing.scans.pending(drive_ops.Pending(start, 100))
+    listing.keys.repaired(drive_ops.MarkRepaired(queued, mine["k0"].newest))
+    listing.keys.repaired(drive_ops.MarkRepaired(queued, mine["k0"].newest))
+    after_repair, _ = listing.scans.pending(drive_ops.ListPending(start, 100))
     assert isinstance(after_repair, drive_ops.PendingPage)
     assert after_repair.depth_repair == depth - 1

@@ -50,7 +50,7 @@ def _fence_in_words(self: Store, op: object) -> tuple[drive_ops.Reply, bool] | N
     if not isinstance(op, drive_ops.Fence):
         return _rules_small(self, op)
     state, waits = _rules_small(self, drive_ops.Read(op.key))
-    return drive_ops.State(max(state.highest, op.epoch), state.floor, state.entries), waits
+    return drive_ops.KeyState(max(state.highest, op.epoch), state.floor, state.entries), waits
 
 
 _rules_small = Store.run_catalog_op

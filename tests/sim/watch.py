@@ -98,7 +98,7 @@ async def collect_tombstones(world: World) -> None:
                 box = world.boxes[number]
                 if box.serving and box.life is not None and box.node is not None:
                     ask = box.node.gate.ask(
-                        drive_id, drive_ops.Collect(key, epoch), deadline=world.now + 2.0
+                        drive_id, drive_ops.CollectTombstones(key, epoch), deadline=world.now + 2.0
                     )
                     box.life.spawn(_quietly(ask))
             world.faults["tombstone collected"] += 1

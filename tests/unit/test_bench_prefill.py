@@ -29,7 +29,7 @@ def test_prefilled_bucket_is_listed_and_counted(tmp_path: Path) -> None:
     name = rec.catalog_key("bucket", "k0")
     keys = KeyOps(catalog, FreeSpace(str(tmp_path), NO_RESERVE))
     keys.commit(drive_ops.Commit(name, rec.encode(record)))
-    keys.decided(drive_ops.Decided(name, epoch))
+    keys.decided(drive_ops.MarkCommitted(name, epoch))
     catalog.write_out()
     catalog.engine.close()
 
@@ -42,7 +42,7 @@ def test_prefilled_bucket_is_listed_and_counted(tmp_path: Path) -> None:
         (b"k%d" % n, True, "me") for n in range(4)
     ]
     assert len({one.epoch for one in page.entries}) == 4
-    assert catalog.tallies.report(drive_ops.Tallies(("bucket",)))[0] == drive_ops.BucketUsages(
+    assert catalog.tallies.report(drive_ops.ReadUsage(("bucket",)))[0] == drive_ops.BucketUsages(
         (drive_ops.UsageCounts(4),)
     )
     counted, _ = catalog.tallies.recount(drive_ops.Recount(100))

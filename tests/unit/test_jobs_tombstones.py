@@ -283,7 +283,7 @@ def test_reported_tombstone_state_survives_cluster_power_off() -> None:
         (epoch,) = {
             drive.catalog.load(key).entries[-1].epoch for n in world.up() for drive in n.drives
         }
-        ask = drive_ops.Standing(((key, epoch),))
+        ask = drive_ops.CheckTombstones(((key, epoch),))
         answers = await world.spawn(
             node.process,
             node.engine.data_path.repairer.ask(
@@ -304,7 +304,9 @@ def test_reported_tombstone_state_survives_cluster_power_off() -> None:
     simulate(scenario)
 
 
-async def _tombstone_state(world: InProcessCluster, slot: int, ask: drive_ops.Standing) -> int:
+async def _tombstone_state(
+    world: InProcessCluster, slot: int, ask: drive_ops.CheckTombstones
+) -> int:
     node = world.node(2)
     view = node.engine.cluster.views[0]
     answers = await world.spawn(
@@ -341,7 +343,7 @@ def test_blocked_erasure_set_does_not_block_another() -> None:
             for each in world.topology(world.names[0]).sets
         )
         first[0].refuse = lambda op: (
-            DriveFault.REBUILDING if isinstance(op, drive_ops.Standing) else None
+            DriveFault.REBUILDING if isinstance(op, drive_ops.CheckTombstones) else None
         )
         assert all(map(count_tombstones, (*first, *second)))
         await collect(world)

@@ -166,7 +166,7 @@ def test_recount_corrects_and_reports_wrong_counter() -> None:
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
         await world.spawn(node.process, node.engine.recounter.run_once())
         assert sorted(corrected) == [0, 0, 0, 1]
-        assert tallies.report(drive_ops.Tallies(("bucket",)))[0] == drive_ops.BucketUsages(
+        assert tallies.report(drive_ops.ReadUsage(("bucket",)))[0] == drive_ops.BucketUsages(
             (drive_ops.UsageCounts(1, 5),)
         )
 

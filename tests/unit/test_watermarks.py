@@ -47,7 +47,7 @@ class Drive:
         self.kept = Watermarks()
         self.rollback_checked = False
 
-    def remember(self, op: drive_ops.Remember) -> drive_ops.Reply:
+    def remember(self, op: drive_ops.StoreWatermarks) -> drive_ops.Reply:
         for mark in op.watermarks:
             if mark.drive != self.drive_id:
                 self.kept.learn(mark)
@@ -59,7 +59,7 @@ class Drive:
             raise DriveFailed(DriveFault.CORRUPT, "rolled back")
         self.rollback_checked |= op.pass_rollback_check
         mine = Watermark(self.drive_id, self.incarnation, self.number)
-        return drive_ops.Remembered(
+        return drive_ops.RollbackStatus(
             self.rollback_checked, mine, tuple(self.kept) if op.include_others else ()
         )
 
@@ -86,7 +86,7 @@ class Nodes:
         drive = node.drive
 
         async def ask(
-            _drive_id: bytes, op: drive_ops.Remember, *, deadline: float
+            _drive_id: bytes, op: drive_ops.StoreWatermarks, *, deadline: float
         ) -> drive_ops.Reply:
             return drive.remember(op)
 

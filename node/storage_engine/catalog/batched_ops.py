@@ -14,7 +14,7 @@ Answer = tuple[drive_ops.Reply, bool]
 
 
 def run_batched_ops(
-    run_one: Callable[[drive_ops.DriveOp], Answer | None], op: drive_ops.Several
+    run_one: Callable[[drive_ops.DriveOp], Answer | None], op: drive_ops.Batch
 ) -> Answer:
     """Runs each operation with `run_one` and collects the replies. Raises an error that condemns the drive."""
     found: list[bytes] = []

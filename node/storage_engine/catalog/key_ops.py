@@ -52,11 +52,11 @@ class KeyOps:
             shard = catalog.shard_of(key, entry) if op.inline else b""
             bare = row.shard == rows.SHARD_LOST
             entries.append(
-                drive_ops.HeldEntry(entry.epoch, row.base, entry.decided, row.record, shard, bare)
+                drive_ops.StoredEntry(entry.epoch, row.base, entry.decided, row.record, shard, bare)
             )
         highest = reg.highest_answered(register, catalog.floor)
         waits = catalog.marked > catalog.durable and self._waits(key, register)
-        return drive_ops.State(highest, catalog.floor, tuple(entries)), waits
+        return drive_ops.KeyState(highest, catalog.floor, tuple(entries)), waits
 
     def fence(self, op: drive_ops.Fence) -> Answer:
         catalog = self._catalog
@@ -77,7 +77,7 @@ class KeyOps:
             raise _rebuilding_error()
         return register
 
-    def filled(self, op: drive_ops.Filled) -> Answer:
+    def filled(self, op: drive_ops.FinishRebuild) -> Answer:
         catalog = self._catalog
         if catalog.rebuilding:
             catalog.raise_floor(op.floor)
@@ -86,16 +86,16 @@ class KeyOps:
             return drive_ops.Done(), True
         return drive_ops.Done(), catalog.anything_unsynced()
 
-    def adopt(self, op: drive_ops.Adopt) -> Answer:
+    def adopt(self, op: drive_ops.AdoptView) -> Answer:
         catalog = self._catalog
         if op.view > catalog.view:
             catalog.view = op.view
             catalog.put(rows.ROW_VIEW, rows.encode_generation(rows.ROW_VIEW, op.view))
             catalog.mark(rows.ROW_VIEW)
         found = ((name.decode(), number) for name, number in catalog.generations.items())
-        return drive_ops.Promised(catalog.floor, tuple(found)), catalog.anything_unsynced()
+        return drive_ops.FenceState(catalog.floor, tuple(found)), catalog.anything_unsynced()
 
-    def promise(self, op: drive_ops.Promise) -> Answer:
+    def promise(self, op: drive_ops.RestoreFence) -> Answer:
         """Restores a promise, but only for a register that this drive has lost."""
         catalog, key = self._catalog, _key(op.key)
         register, lost = self._perhaps_lost(key)
@@ -147,12 +147,12 @@ class KeyOps:
             )
         if epoch in self._superseded.since or (register.entries and register.find(epoch)):
             highest = reg.highest_answered(register, catalog.floor)
-            return drive_ops.Committed(True, highest), self._waits(key, register)
+            return drive_ops.CommitVote(True, highest), self._waits(key, register)
         bucket = key.partition(b"\0")[0]
         if record.bucket_generation <= catalog.generations.get(bucket, -1):
             highest = reg.highest_answered(register, catalog.floor)
             waits = self._waits(key, register) or catalog.unsynced(rows.BUCKET + bucket)
-            return drive_ops.Committed(False, highest, bucket_gone=True), waits
+            return drive_ops.CommitVote(False, highest, bucket_gone=True), waits
         if isinstance(op, drive_ops.Commit):
             shard = op.shard
         else:
@@ -162,7 +162,7 @@ class KeyOps:
         if not accepted:
             highest = reg.highest_answered(register, catalog.floor)
             recalls_ms = 0 if _never_had(register, epoch) else self._superseded.recalls_ms
-            return drive_ops.Committed(False, highest, recalls_ms=recalls_ms), self._waits(
+            return drive_ops.CommitVote(False, highest, recalls_ms=recalls_ms), self._waits(
                 key, register
             )
         if record.inline:
@@ -181,7 +181,7 @@ class KeyOps:
             catalog.cache_register(key, after)  # needed to drop older entries once committed
         else:
             catalog.alone[key] = (epoch, rec.counted(record))
-        return drive_ops.Committed(True, after.highest), True
+        return drive_ops.CommitVote(True, after.highest), True
 
     def _own_shard(self, key: bytes, epoch: bytes) -> drive_ops.Shard:
         register = self._catalog.load(key)
@@ -232,9 +232,9 @@ class KeyOps:
         catalog.mark(rows.REGISTER + key)
         return drive_ops.RepairDone(verdict), True
 
-    def decided(self, op: drive_ops.Decided) -> Answer:
+    def decided(self, op: drive_ops.MarkCommitted) -> Answer:
         failed: DriveError | None = None
-        for mark in (drive_ops.Mark(op.key, op.epoch, op.missed), *op.also):
+        for mark in (drive_ops.CommitNotice(op.key, op.epoch, op.missed), *op.also):
             try:
                 self._mark(mark.key, mark.epoch, mark.missed)
             except DriveError as error:
@@ -283,7 +283,7 @@ class KeyOps:
         catalog.apply_references(plan)
         return drive_ops.Done(), False
 
-    def collect(self, op: drive_ops.Collect) -> Answer:
+    def collect(self, op: drive_ops.CollectTombstones) -> Answer:
         failed: DriveError | None = None
         wait = False
         for key, epoch in ((op.key, op.epoch), *op.also):
@@ -311,7 +311,7 @@ class KeyOps:
             self._superseded.add(epoch)
         return self._waits(key, Register())
 
-    def standing(self, op: drive_ops.Standing) -> Answer:
+    def standing(self, op: drive_ops.CheckTombstones) -> Answer:
         catalog = self._catalog
         if catalog.rebuilding:
             raise _rebuilding_error()
@@ -346,11 +346,11 @@ class KeyOps:
         return drive_ops.Done(), catalog.unsynced(row)
 
     # ---- the repair queue ------------------------------------------------------------------------
-    def repaired(self, op: drive_ops.Repaired) -> Answer:
+    def repaired(self, op: drive_ops.MarkRepaired) -> Answer:
         self._catalog.dequeue(_key(op.key), op.epoch, op.slots)
         return drive_ops.Done(), False
 
-    def enqueue(self, op: drive_ops.Enqueue) -> Answer:
+    def enqueue(self, op: drive_ops.EnqueueRepair) -> Answer:
         self._catalog.enqueue(_key(op.key), op.epoch, op.missed)
         return drive_ops.Done(), False
 

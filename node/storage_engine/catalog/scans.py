@@ -33,11 +33,15 @@ class ScanOps:
         self._catalog.write_out()
         return self._answer(op), self._catalog.anything_unsynced()
 
-    def _answer(self, op: drive_ops.Scan) -> drive_ops.Page | drive_ops.Same:
+    def _answer(self, op: drive_ops.Scan) -> drive_ops.Page | drive_ops.DigestMatch:
         if op.known and not op.delimiter and self._digest(op) == op.known:
-            return drive_ops.Same()
+            return drive_ops.DigestMatch()
         page = self._page(op)
-        return drive_ops.Same() if op.known and drive_ops.digest(page) == op.known else page
+        return (
+            drive_ops.DigestMatch()
+            if op.known and drive_ops.listing_digest(page) == op.known
+            else page
+        )
 
     def _digest(self, op: drive_ops.Scan) -> bytes:
         """Returns the digest of a page without common prefixes, at a sixth of the cost of building it."""
@@ -48,7 +52,7 @@ class ScanOps:
             row[skip:] + epoch for row, value in walk if (epoch := rows.newest_epoch(row, value))
         )
         names = list(islice(newest, limit + 1))
-        return drive_ops.digest_of(names[:limit], more=len(names) > limit)
+        return drive_ops.page_digest(names[:limit], more=len(names) > limit)
 
     def _page(self, op: drive_ops.Scan) -> drive_ops.Page:
         base = rows.REGISTER + op.bucket.encode() + b"\0"
@@ -58,7 +62,7 @@ class ScanOps:
         cursor.seek(base + _start(op))
         in_doubt = self._catalog.in_doubt
         skip = len(base)
-        listed: list[drive_ops.Listed] = []
+        listed: list[drive_ops.ListingEntry] = []
         sent_bytes = 0  # a large multipart object's record can be 2 MB
         while (item := cursor.item()) is not None:
             row, value = item
@@ -80,7 +84,7 @@ class ScanOps:
                 cut = key.find(delimiter, len(prefix))
                 if cut >= 0:
                     common = key[: cut + len(delimiter)]
-                    listed.append(drive_ops.Listed(common, 0, newest.epoch))
+                    listed.append(drive_ops.ListingEntry(common, 0, newest.epoch))
                     beyond = rows.after(common)
                     if not beyond:
                         return drive_ops.Page(tuple(listed), False)
@@ -92,7 +96,7 @@ class ScanOps:
             cursor.next()
         return drive_ops.Page(tuple(listed), False)
 
-    def entries(self, op: drive_ops.Entries) -> tuple[drive_ops.Reply, bool]:
+    def entries(self, op: drive_ops.ListEntries) -> tuple[drive_ops.Reply, bool]:
         """Lists keys. A key with a corrupt row or lost data has kind 0 and an empty epoch, and needs repair."""
         catalog = self._catalog
         catalog.write_out()
@@ -112,17 +116,17 @@ class ScanOps:
                 named += len(entry.data)
         return drive_ops.RawPage(tuple(found), catalog.floor, more), catalog.anything_unsynced()
 
-    def _all_keys(self, op: drive_ops.Entries) -> Iterator[tuple[bytes, bytes]]:
+    def _all_keys(self, op: drive_ops.ListEntries) -> Iterator[tuple[bytes, bytes]]:
         start = rows.REGISTER + (op.after + b"\0" if op.after else b"")
         return self._catalog.engine.scan(start, rows.after(rows.REGISTER))
 
-    def _raw_digest(self, op: drive_ops.Entries) -> bytes:
+    def _raw_digest(self, op: drive_ops.ListEntries) -> bytes:
         """Returns the digest of an Entries page, at a fraction of the cost of building it."""
         limit = min(max(op.limit, 0), MAX_PAGE)
         names: list[bytes] = []
         for row, value in self._all_keys(op):
             if len(names) >= limit:
-                return drive_ops.digest_of(names, more=True)
+                return drive_ops.page_digest(names, more=True)
             try:
                 rows.unseal(row, value)  # a corrupt row must not match the intact one
                 if rows.is_bare(row, value):
@@ -131,7 +135,7 @@ class ScanOps:
                     names.append(row[1:] + epoch)
             except DriveError:
                 names.append(row[1:])
-        return drive_ops.digest_of(names, more=False)
+        return drive_ops.page_digest(names, more=False)
 
     def _raw(self, row: bytes, value: bytes, *, epochs: bool) -> drive_ops.RawEntry | None:
         key = row[1:]
@@ -156,7 +160,7 @@ class ScanOps:
             key, register.highest, newest.epoch, decided, record.kind, alone, tuple(data)
         )
 
-    def tombstones(self, op: drive_ops.Tombstones) -> tuple[drive_ops.Reply, bool]:
+    def tombstones(self, op: drive_ops.ListTombstones) -> tuple[drive_ops.Reply, bool]:
         """Lists collectable tombstones, and drops the hints of keys that were rewritten or removed."""
         catalog = self._catalog
         catalog.write_out()
@@ -199,7 +203,7 @@ class ScanOps:
         except DriveError:
             return 0.0  # only a hint, so it is safe to treat as old
 
-    def pending(self, op: drive_ops.Pending) -> tuple[drive_ops.Reply, bool]:
+    def pending(self, op: drive_ops.ListPending) -> tuple[drive_ops.Reply, bool]:
         """Lists in-doubt writes and repair entries by key. A key's entries are never split across pages."""
         catalog = self._catalog
         catalog.write_out()
@@ -250,7 +254,9 @@ def _start(op: drive_ops.Scan) -> bytes:
     return op.after + b"\0"
 
 
-def _splits_group(listed: list[drive_ops.Listed], following: bytes, op: drive_ops.Scan) -> bool:
+def _splits_group(
+    listed: list[drive_ops.ListingEntry], following: bytes, op: drive_ops.Scan
+) -> bool:
     """Returns whether the page would end with a key that is also the common prefix of the next key.
 
     The next request would mistake that key for an already listed prefix and skip the keys under it.
@@ -269,8 +275,8 @@ def _listed(
     *,
     decided: bool,
     whole: bool,
-) -> drive_ops.Listed:
-    return drive_ops.Listed(
+) -> drive_ops.ListingEntry:
+    return drive_ops.ListingEntry(
         key,
         record.kind,
         newest.epoch,

@@ -20,12 +20,12 @@ _MAX_FILES = 10_000  # listed per page
 
 
 class ScrubOps:
-    """Handles the Scrub and ScrubMark operations of one drive."""
+    """Handles the Scrub and SaveScrubState operations of one drive."""
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
 
-    def mark(self, op: drive_ops.ScrubMark) -> tuple[drive_ops.Reply, bool]:
+    def mark(self, op: drive_ops.SaveScrubState) -> tuple[drive_ops.Reply, bool]:
         self._catalog.scrub = op.state
         self._catalog.put(rows.ROW_SCRUB, rows.encode(rows.ROW_SCRUB, op.state))
         return drive_ops.Done(), False

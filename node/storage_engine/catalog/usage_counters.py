@@ -120,7 +120,7 @@ class UsageCounters:
         self._catalog.put(rows.ROW_COUNTED, rows.encode_since(rows.ROW_COUNTED, self.counted_s))
 
     # ---- drive operations ----
-    def report(self, op: drive_ops.Tallies) -> tuple[drive_ops.Reply, bool]:
+    def report(self, op: drive_ops.ReadUsage) -> tuple[drive_ops.Reply, bool]:
         if not self.counted_s or self._catalog.rebuilding:
             return drive_ops.BucketUsages(()), False
         if not op.buckets:

@@ -76,7 +76,7 @@ class WatermarkStore:
         except (DriveError, msgspec.MsgspecError):
             return ()  # other drives also store them
 
-    def remember(self, op: drive_ops.Remember) -> tuple[drive_ops.Reply, bool]:
+    def remember(self, op: drive_ops.StoreWatermarks) -> tuple[drive_ops.Reply, bool]:
         """Handles Remember. Raises DriveError(ROLLED_BACK) if a watermark is ahead of this drive."""
         others = [mark for mark in op.watermarks if mark.drive != self._drive_id]
         for mark in op.watermarks:
@@ -90,7 +90,7 @@ class WatermarkStore:
             self._ack_record.pass_rollback_check()
         mine = Watermark(self._drive_id, self.incarnation, self._ack_record.acknowledged)
         known = tuple(self._known) if op.include_others else ()
-        return drive_ops.Remembered(self.rollback_checked, mine, known), False
+        return drive_ops.RollbackStatus(self.rollback_checked, mine, known), False
 
     def _check_own_watermark(self, mark: Watermark) -> None:
         engine = self._catalog.engine

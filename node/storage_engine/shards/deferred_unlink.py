@@ -1,7 +1,7 @@
 """Delays the deletion of unreferenced shard files, so that reads in progress can finish.
 
 A file is deleted DRIVE_UNLINK_AFTER_S after the change that released it became durable. A longer GET extends that
-time with ShardKeep. The catalog is checked again before deletion, because a repair may have restored the reference.
+time with ShardPin. The catalog is checked again before deletion, because a repair may have restored the reference.
 Everything except the flush callback runs on the serving thread.
 """
 
