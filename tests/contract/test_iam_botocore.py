@@ -21,7 +21,7 @@ from node.iam_api.parameters import READERS
 from node.iam_api.responses import Entries
 from tests.fakes.response_schema import service_model
 from tests.fakes.s3_server import S3TestServer, error_of, listening
-from tests.unit.identity_world import REGION
+from tests.unit.identity_cluster import REGION
 
 MODELS = {name: service_model(name) for name in VERSIONS}
 ACCOUNT = "000000000000"

@@ -23,8 +23,8 @@ from tests.fakes.local_store import LocalStore
 from tests.fakes.s3_server import FakeHealth, FakeMetrics, log_into
 from tests.fakes.s3_server import FakeSettings as S3Settings
 from tests.fakes.virtual_time import LoopClock, SeededRng
-from tests.unit.identity_world import REGION, ROOT_PASSWORD, ROOT_USER
-from tests.unit.identity_world import World as Identities
+from tests.unit.identity_cluster import REGION, ROOT_PASSWORD, ROOT_USER
+from tests.unit.identity_cluster import IdentityCluster as Identities
 
 HOST = "node1:9001"
 TIB = 1 << 40

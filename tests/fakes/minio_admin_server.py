@@ -21,7 +21,7 @@ from tests.fakes.console_server import Console, FakeSettings
 from tests.fakes.in_process_cluster import InlineCpu
 from tests.fakes.s3_server import FakeMetrics
 from tests.fakes.virtual_time import SeededRng
-from tests.unit.identity_world import REGION, ROOT_PASSWORD, ROOT_USER
+from tests.unit.identity_cluster import REGION, ROOT_PASSWORD, ROOT_USER
 
 HOST = "node1:9000"
 ROOT = (ROOT_USER, ROOT_PASSWORD)

@@ -35,7 +35,7 @@ from node.s3.errors import refusal
 from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.local_store import LocalStore
 from tests.fakes.response_schema import check_response
-from tests.unit import identity_world
+from tests.unit import identity_cluster
 
 T = TypeVar("T")
 
@@ -135,7 +135,7 @@ class S3TestServer:
         self.clock, self.rng = SystemClock(), SystemRng()
         self.iam_clock = ShiftedClock()
         self.settings = settings or FakeSettings()
-        self.identities = identity_world.World(nodes=1, clock=self.iam_clock)
+        self.identities = identity_cluster.IdentityCluster(nodes=1, clock=self.iam_clock)
         self.identities.store.delay_s = 0.0
         self.identity = root_identity(self.identities, self.settings.region)
         self.store = LocalStore(self.clock, self.identity, cluster)
@@ -196,7 +196,7 @@ class S3TestServer:
             aws_access_key_id=key,
             aws_secret_access_key=secret,
             aws_session_token=token,
-            region_name=identity_world.REGION,
+            region_name=identity_cluster.REGION,
             config=_CONFIG if config is None else _CONFIG.merge(config),
         )
         client.meta.events.register("before-parse.s3", check_response)
@@ -230,12 +230,14 @@ class S3TestServer:
             iam.delete_user_policy(**name)
 
 
-def root_identity(identities: identity_world.World, region: str = "us-east-1") -> Identity:
+def root_identity(
+    identities: identity_cluster.IdentityCluster, region: str = "us-east-1"
+) -> Identity:
     """Returns an IAM service whose root credentials are ROOT and ROOT_SECRET."""
     clock, replica = identities.clock, identities.node(1).replica
     uses = KeyUsageTracker(identities.store, clock)
     return Identity(
-        ROOT, ROOT_SECRET, region, replica, identity_world.KEKS, clock, SystemRng(), uses
+        ROOT, ROOT_SECRET, region, replica, identity_cluster.KEKS, clock, SystemRng(), uses
     )
 
 

@@ -22,7 +22,7 @@ from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.faults import DriveError
 from node.storage_engine.layout import FreeSpace
-from tests.contract.drive_world import NO_RESERVE
+from tests.contract.drive_harness import NO_RESERVE
 
 DRIVE = bytes(range(16))
 KEYS = [b"bucket\0a", b"bucket\0a\0", b"bucket\0b"]

@@ -39,7 +39,7 @@ from node.identity.openid import TokenVerifier
 from node.runtime.http import fetch
 from tests.fakes.s3_server import FakeMetrics
 from tests.fakes.virtual_time import SeededRng, run_virtual
-from tests.unit.identity_world import REGION, World
+from tests.unit.identity_cluster import REGION, IdentityCluster
 
 HOME = f"arn:aws:iam::{ACCOUNT_ID}"
 PEOPLE = ("ann", "bob", "eve")
@@ -249,7 +249,7 @@ async def ask(face: QueryApi, now_s: float, who: str, call: Call) -> int:
 
 
 async def story(having: tuple[set[int], ...], bounded: bool, steps: list[Step]) -> None:
-    world = World(nodes=1)
+    world = IdentityCluster(nodes=1)
     identity, rng = world.identity(), SeededRng()
     directory, shared = start(having, bounded)
     await world.node(1).replica.change(lambda _: directory, deadline=world.by(5))

@@ -17,7 +17,7 @@ from node.drives.format import Format
 from node.errors import Unavailable
 from node.status.pools import change as change_of
 from tests.fakes.virtual_time import SeededRng
-from tests.unit.forming_world import KeptLog, SteppedClock, World
+from tests.unit.bootstrap_cluster import BootstrapCluster, RecordingLog, SteppedClock
 
 FIRST = "node{1...4}:9002/data/disk{1...2}"
 GROWN = f"{FIRST} + node{{5...8}}:9002/data/disk{{1...2}}"
@@ -29,7 +29,7 @@ class PoolNode:
     def __init__(self, world: PoolCluster, name: str, volumes: str) -> None:
         self.world, self.name = world, name
         self.level = NEWEST
-        drives = World(volumes)
+        drives = BootstrapCluster(volumes)
         drives.content = world.drives.content
         self.settings = drives.settings(name)
         world.drives.seed += 1
@@ -44,7 +44,7 @@ class PoolNode:
             clock=self.clock,
             rng=SeededRng(world.drives.seed),
             may_be_taken=may_be_taken,
-            log=KeptLog(),
+            log=RecordingLog(),
         )
         self.pools = PoolManager(
             settings=self.settings,
@@ -56,7 +56,7 @@ class PoolNode:
             own=self.published,
             clock=self.clock,
             rng=SeededRng(world.drives.seed + 1000),
-            log=KeptLog(),
+            log=RecordingLog(),
         )
         self.running = asyncio.ensure_future(self.forming.run())
 
@@ -81,7 +81,7 @@ class PoolNode:
 
     def state(self, peer: str) -> PeerState:
         known = self.world.nodes.get(peer)
-        lives = known is not None and peer not in self.world.drives.dark
+        lives = known is not None and peer not in self.world.drives.offline
         names = (LEVEL, LISTED, REVISION, CAPACITY, FREE, LOCKS_RECOVERING)
         return PeerState(
             name=peer,
@@ -98,11 +98,11 @@ class PoolNode:
         return tuple(self.state(n) for n in self.settings.node_names if n != self.name)
 
     def is_unlisted_online(self, node: str) -> bool:
-        return node in self.world.nodes and node not in self.world.drives.dark
+        return node in self.world.nodes and node not in self.world.drives.offline
 
     async def shake_hands(self, peer: str, deadline: float) -> tuple[str, ...]:
         other = self.world.nodes.get(peer)
-        if other is None or peer in self.world.drives.dark:
+        if other is None or peer in self.world.drives.offline:
             raise Unavailable("it is offline")
         if other.forming.cluster is not None:
             self.forming.learn(other.cluster)
@@ -118,7 +118,7 @@ class PoolNode:
 
 class PoolCluster:
     def __init__(self) -> None:
-        self.drives = World(GROWN)
+        self.drives = BootstrapCluster(GROWN)
         self.nodes: dict[str, PoolNode] = {}
         self.lock = asyncio.Lock()
         self.free_gib = 900  # on the drives of each node
@@ -128,19 +128,19 @@ class PoolCluster:
             name = f"node{number}:9002"
             if name in self.nodes:
                 self.nodes[name].running.cancel()
-            self.drives.dark.discard(name)
+            self.drives.offline.discard(name)
             self.nodes[name] = PoolNode(self, name, volumes)
 
     def stop(self, *numbers: int) -> None:
         for number in numbers:
-            self.drives.dark.add(f"node{number}:9002")
+            self.drives.offline.add(f"node{number}:9002")
             self.nodes[f"node{number}:9002"].running.cancel()
 
     def node(self, number: int) -> PoolNode:
         return self.nodes[f"node{number}:9002"]
 
     def online(self) -> list[PoolNode]:
-        return [node for name, node in self.nodes.items() if name not in self.drives.dark]
+        return [node for name, node in self.nodes.items() if name not in self.drives.offline]
 
     async def step(self) -> None:
         """Lets all nodes exchange handshakes, store their formats and advance any pool change."""

@@ -13,7 +13,7 @@ from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.layout import FreeSpace
-from tests.contract.drive_world import NO_RESERVE
+from tests.contract.drive_harness import NO_RESERVE
 
 DRIVE = bytes(range(16))
 

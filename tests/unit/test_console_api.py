@@ -20,8 +20,8 @@ from node.errors import QuorumLost
 from node.guard.policy import ADMIN
 from tests.fakes.console_server import Console, one_node_offline
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.identity_world import ROOT_PASSWORD, ROOT_USER
-from tests.unit.identity_world import World as Identities
+from tests.unit.identity_cluster import ROOT_PASSWORD, ROOT_USER
+from tests.unit.identity_cluster import IdentityCluster as Identities
 
 ADMIN_V1 = "/admin/v1"
 KEYS = {"access_key": ROOT_USER, "secret_key": ROOT_PASSWORD}

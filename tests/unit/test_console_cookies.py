@@ -8,8 +8,8 @@ import pytest
 from iam.session import MAX_TOKEN_BYTES
 from node.admin_api import revoked_sessions, session
 from tests.fakes.console_server import HOST, Console
-from tests.unit.identity_world import ROOT_PASSWORD, ROOT_USER
-from tests.unit.identity_world import World as Identities
+from tests.unit.identity_cluster import ROOT_PASSWORD, ROOT_USER
+from tests.unit.identity_cluster import IdentityCluster as Identities
 
 KEYS = {"access_key": ROOT_USER, "secret_key": ROOT_PASSWORD}
 

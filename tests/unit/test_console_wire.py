@@ -11,7 +11,7 @@ import pytest
 from node.http.server import HttpServer
 from node.s3.errors import refusal
 from tests.fakes.console_server import Console
-from tests.unit.identity_world import ROOT_PASSWORD, ROOT_USER
+from tests.unit.identity_cluster import ROOT_PASSWORD, ROOT_USER
 
 
 @asynccontextmanager

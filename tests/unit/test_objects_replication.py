@@ -35,7 +35,7 @@ from tests.fakes.s3_server import (
     FakeSettings,
     root_identity,
 )
-from tests.unit import identity_world
+from tests.unit import identity_cluster
 
 TO_COPY = (
     "<ReplicationConfiguration><Role>r</Role><Rule><ID>all</ID><Priority>1</Priority><Filter/>"
@@ -82,7 +82,7 @@ class ReplicatingCluster(EventCluster):
             return fault
         node = self.up()[-1]
         if node not in self.apps:
-            identity = root_identity(identity_world.World(nodes=1))
+            identity = root_identity(identity_cluster.IdentityCluster(nodes=1))
             self.apps[node] = create_app(
                 lambda node=node: node.objects,
                 lambda: identity,

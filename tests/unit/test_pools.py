@@ -15,7 +15,7 @@ from node.drives.format import FormatError, State
 from node.errors import ClientError, Unavailable
 from node.status import pools as pool_facts
 from tests.fakes.virtual_time import LoopClock
-from tests.unit.forming_world import PowerOff
+from tests.unit.bootstrap_cluster import PowerOff
 from tests.unit.pool_cluster import FIRST, GROWN, PoolCluster
 
 SOON = 1e9

@@ -1,4 +1,4 @@
-"""Two or more nodes' peer layers over real gRPC on loopback, without the rest of a node."""
+"""Test harness that runs only the peer layer of several nodes, over real gRPC on loopback."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def no_beat(_beat: bytes) -> bytes:
 
 @dataclass(slots=True, kw_only=True)
 class Callee:
-    """A listening node: name it by its bound port, then let callers in."""
+    """A listening node, named after the port that it binds."""
 
     handlers: dict[Method, Handler] = field(default_factory=dict)
     upload: Callable[[PeerContext, bytes, AsyncIterator[bytes]], object] | None = None
@@ -113,8 +113,8 @@ async def caller(*names: str, linked: bool = True, **options: object) -> AsyncIt
         await peers.stop()
 
 
-async def find_way_past_grpc(peers: Peers, name: str) -> None:
-    """Uploads and downloads take it from here on, not only after the first one."""
+async def use_direct_streams(peers: Peers, name: str) -> None:
+    """Sets up direct TCP streams now, so that even the first transfer uses them."""
     session = await peers.links[name, Lane.BULK].ready()
     assert isinstance(session.connection, GrpcConnection)
     await session.connection.find_byte_lane()

@@ -1,4 +1,4 @@
-"""A real drive process in a directory, and the messages tests send it."""
+"""Test harness that runs a real drive process in a directory and sends it drive operations."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DRIVE = bytes(range(1, 17))
 FORMAT = json.dumps({"drive_id": DRIVE.hex()}).encode()
 NO_RESERVE = DriveReserve(fraction=0.0, size_bytes=0)
 SETTINGS = DriveSettings(reserve=NO_RESERVE, unlink_after_s=0.0)
-LONG_S = 30.0  # the machine is shared: a bound against hanging, not a measure
+LONG_S = 30.0  # only guards against hangs
 
 _attempts = ep.Attempts("test", 1)
 
@@ -39,7 +39,7 @@ def object_record(
     generation: int = 0,
     size: int = 3,
 ) -> bytes:
-    """A record with shard files, or an inline one when there are none."""
+    """Returns a record that references the shard files in `data`, or an inline record if there are none."""
     parts = tuple(rec.Part(i + 1, size, data_id, 1 << 20) for i, data_id in enumerate(data))
     return rec.encode(
         rec.Record(
@@ -59,7 +59,7 @@ def tombstone(of: bytes, base: bytes) -> bytes:
     return rec.encode(rec.tombstone(of, base, 1, 0))
 
 
-class World:
+class DriveHarness:
     def __init__(self, path: Path, settings: DriveSettings) -> None:
         self.path = path
         self.arena = Arena(1 << 20)
@@ -77,8 +77,8 @@ class World:
         await self.pass_rollback_check()
 
     async def pass_rollback_check(self, *watermarks: drive_ops.Watermark) -> drive_ops.Reply:
-        """What its node does once it has heard the others, and what they remember."""
-        return await self.ask(drive_ops.Remember(watermarks, pass_rollback_check=True))
+        """Completes the rollback check as a node does, given the watermarks that its peers hold for this drive."""
+        return await self.ask(drive_ops.StoreWatermarks(watermarks, pass_rollback_check=True))
 
     async def stage(self, data_id: bytes, content: bytes) -> list[drive_ops.Reply]:
         slab = await self.arena.alloc(len(content), deadline=asyncio.get_running_loop().time() + 9)
@@ -104,14 +104,14 @@ class World:
         return self.path / "shards" / data_id.hex()[:2] / data_id.hex()
 
     async def gone(self, data_id: bytes) -> None:
-        """Waits until the file is unlinked, which happens with some verb after the next flush."""
+        """Waits until the file is unlinked, which a drive does during an operation after the next flush."""
         async with asyncio.timeout(LONG_S):
             while self.file(data_id).exists():
-                await self.ask(drive_ops.Check())
+                await self.ask(drive_ops.HealthCheck())
                 await asyncio.sleep(0.01)
 
     async def crash(self) -> None:
-        """SIGKILL, and wait until the next process runs."""
+        """Kills the process with SIGKILL and waits until its replacement runs."""
         starts = self.drive.starts
         self.drive.restart()
         await until(lambda: self.drive.starts > starts and self.drive.running)
@@ -131,11 +131,11 @@ def _alive(pid: int) -> bool:
 
 
 @asynccontextmanager
-async def drive_world(
+async def running_drive(
     path: Path, *, formatted: bool = True, settings: DriveSettings | None = None
-) -> AsyncIterator[World]:
+) -> AsyncIterator[DriveHarness]:
     os.makedirs(path, exist_ok=True)
-    world = World(path, settings or SETTINGS)
+    world = DriveHarness(path, settings or SETTINGS)
     world.drive.start()
     try:
         if formatted:

@@ -1,12 +1,11 @@
-"""Replays a breaker's story: what happens is left of the bar, what the breaker makes of it right of it.
+"""Replays a circuit breaker transcript. Events are left of the bar, and their outcomes right of it.
 
     0.000  ask             | pass, closed
     0.010  fail            | closed
 
-`ask` admits a call and remembers its ticket under the name given (or as the last one); `ok SECONDS`,
-`fail` and `cancel` end it; `dead` and `heartbeat` are membership's verdicts;
-`linked` is a link that opened; `permit no` withholds the
-permission to open. Lines that begin with # and empty lines are prose.
+`ask` admits a call and stores its ticket under an optional name. `ok SECONDS`, `fail` and `cancel` end the call.
+`dead` and `heartbeat` are membership events, `linked` reports a new link, and `permit no` forbids the breaker to
+open. Empty lines and lines that start with # are comments.
 """
 
 from __future__ import annotations
@@ -17,18 +16,18 @@ RULES = BreakerRules(slow_s=1.0, slow_window=4)
 JITTER = 0.0
 
 
-class Storyteller:
+class BreakerReplayer:
     def __init__(self) -> None:
         self._permit = True
         self._breaker = Breaker(RULES, lambda: self._permit)
         self._tickets: dict[str, int] = {}
 
-    def replay(self, story: str) -> str:
-        told = [
+    def replay(self, transcript: str) -> str:
+        lines = [
             line if not line.strip() or line.startswith("#") else self._line(line)
-            for line in story.splitlines()
+            for line in transcript.splitlines()
         ]
-        return "\n".join(told) + "\n"
+        return "\n".join(lines) + "\n"
 
     def _line(self, line: str) -> str:
         event = line.partition("|")[0].rstrip()

@@ -1,4 +1,4 @@
-"""The identities of several nodes over one store of documents, on a loop whose time is virtual."""
+"""Identity services of several nodes that share one in-memory document store, on virtual time."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ T = TypeVar("T")
 
 ROOT_USER, ROOT_PASSWORD, REGION = "root-user", "root-password", "us-east-1"
 CLUSTER_ID = b"cluster-id-0123"
-KEKS = Keks(own=(b"k" * 32,))  # deriving real ones takes a fifth of a second each
+KEKS = Keks(own=(b"k" * 32,))  # deriving a real key takes 0.2 s
 NOW_S = 1_700_000_000.0
 
 
-class Store:
-    """Documents as the quorum would hold them. `reachable` off: QuorumLost; `hanging`: no answer."""
+class MemoryDocumentStore:
+    """In-memory document store. Raises QuorumLost unless `reachable`, and never responds if `hanging`."""
 
     def __init__(self) -> None:
         self.documents: dict[str, Document] = {}
@@ -62,8 +62,8 @@ class Store:
         await asyncio.sleep(self.delay_s)
 
 
-class Drives:
-    """A node's drives, as node.identity.ports.LocalCopies: what was kept is there after a restart."""
+class MemoryCopies:
+    """Implements `LocalCopies` in memory. The data survives a node restart."""
 
     def __init__(self) -> None:
         self.data = b""
@@ -78,8 +78,8 @@ class Drives:
 
 
 @dataclass
-class Seen:
-    """Metrics, written down."""
+class RecordingMetrics:
+    """Records the identity metrics."""
 
     reads_s: list[float] = field(default_factory=list)
     timeouts: int = 0
@@ -102,11 +102,13 @@ class Seen:
 
 
 class Node:
-    def __init__(self, world: World, name: str, keks: Keks, password: str = ROOT_PASSWORD) -> None:
+    def __init__(
+        self, world: IdentityCluster, name: str, keks: Keks, password: str = ROOT_PASSWORD
+    ) -> None:
         self.world, self.name = world, name
-        self.seen = Seen()
+        self.seen = RecordingMetrics()
         self.published = 0
-        self.drives = world.drives.setdefault(name, Drives())
+        self.drives = world.drives.setdefault(name, MemoryCopies())
         clock, rng = world.clock, SeededRng(len(world.nodes) + 1)
         self.replica = DirectoryReplica(
             len(world.names),
@@ -130,18 +132,20 @@ class Node:
         self.published = version
 
     def highest_seen(self) -> int:
-        others = [n for n in self.world.nodes.values() if n is not self and n.name not in self.away]
+        others = [
+            n for n in self.world.nodes.values() if n is not self and n.name not in self.unreachable
+        ]
         return max((node.published for node in others), default=0)
 
     @property
-    def away(self) -> set[str]:
-        return self.world.names_off(self.name)
+    def unreachable(self) -> set[str]:
+        return self.world.unreachable_from(self.name)
 
     async def broadcast(self, version: int, *, needed: int, deadline: float) -> int:
-        """node.identity.ports.Broadcaster over direct calls."""
+        """Implements `Broadcaster` with direct calls."""
         done = 0
         for node in self.world.nodes.values():
-            if node is self or node.name in self.away or node.name in self.world.deaf:
+            if node is self or node.name in self.unreachable or node.name in self.world.unnotified:
                 continue
             try:
                 answer = await node.identity.handle_announcement(announcement(version))
@@ -151,16 +155,16 @@ class Node:
         return done
 
 
-class World:
-    """`dark`: nodes nobody hears of. `deaf`: nodes that are heard but miss announcements."""
+class IdentityCluster:
+    """A cluster of identity services. `offline` nodes are cut off; `unnotified` nodes miss announcements."""
 
     def __init__(self, nodes: int = 4, keks: Keks = KEKS, clock: Clock | None = None) -> None:
         self.clock: Clock = clock or LoopClock()
-        self.store = Store()
-        self.drives: dict[str, Drives] = {}
-        self.dark: set[str] = set()
-        self.deaf: set[str] = set()
-        self.old: list[str] = []  # nodes of an older program
+        self.store = MemoryDocumentStore()
+        self.drives: dict[str, MemoryCopies] = {}
+        self.offline: set[str] = set()
+        self.unnotified: set[str] = set()
+        self.old: list[str] = []  # nodes that run an older version
         self.names = tuple(f"node{number}:9002" for number in range(1, nodes + 1))
         self.nodes: dict[str, Node] = {}
         for name in self.names:
@@ -170,8 +174,8 @@ class World:
         self.nodes[name] = Node(self, name, keks, password)
         return self.nodes[name]
 
-    def names_off(self, name: str) -> set[str]:
-        return set(self.names) if name in self.dark else self.dark
+    def unreachable_from(self, name: str) -> set[str]:
+        return set(self.names) if name in self.offline else self.offline
 
     def identity(self, number: int = 1) -> Identity:
         return self.nodes[self.names[number - 1]].identity
@@ -183,7 +187,7 @@ class World:
         return self.clock.monotonic() + seconds
 
     async def new_key(self, user: str, number: int = 1) -> tuple[str, str]:
-        """A user with a key; (access key, secret)."""
+        """Creates a user with an access key, and returns the key id and secret."""
         identity = self.identity(number)
         await identity.changes.create_user(user, deadline=self.by(5))
         key = await identity.changes.create_access_key(user, deadline=self.by(5))

@@ -1,4 +1,4 @@
-"""A guard on virtual time, with a note of everything it reported."""
+"""Builds a `Guard` that runs on virtual time and records its metrics."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from tests.fakes.virtual_time import LoopClock
 T = TypeVar("T")
 
 
-class StillRng:
-    """No jitter at all."""
+class NoJitterRng:
+    """A random number generator that produces no jitter."""
 
     def bytes(self, count: int) -> bytes:
         return bytes(count)
@@ -25,7 +25,7 @@ class StillRng:
         return items[0]
 
 
-class Notes:
+class RecordingObserver:
     def __init__(self) -> None:
         self.outcomes: list[str] = []
         self.breakers: list[tuple[str, str, int]] = []
@@ -46,9 +46,9 @@ class Notes:
         pass
 
 
-def make_guard(**options: Any) -> tuple[Guard, Notes]:
-    notes = Notes()
-    return Guard(LoopClock(), StillRng(), notes, **options), notes
+def make_guard(**options: Any) -> tuple[Guard, RecordingObserver]:
+    notes = RecordingObserver()
+    return Guard(LoopClock(), NoJitterRng(), notes, **options), notes
 
 
 def once(*, attempt_s: float = 2.0, max_running: int = 100) -> CallPolicy:

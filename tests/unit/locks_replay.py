@@ -1,11 +1,10 @@
-"""Transcripts of one lock server: commands and what they caused, as text that reads like a story.
+"""Replays a lock server transcript: a text file of commands and their effects.
 
-A transcript is a text file. A line that begins with `#` is prose, an empty line is kept, and a command
-is `<seconds> <verb> <arguments>`; below it, indented, stands what it caused. `replay` drops the indented
-lines and writes them anew.
+A command is `<seconds> <name> <arguments>`, followed by its effects on indented lines, which `replay` regenerates.
+Empty lines and lines that start with # are comments.
 
-    start n1#1 peers=n2,n3       a server with incarnation 1 begins (a second one replaces the first)
-    acquire n2#5.1 write object:b/k wait=1.5      owner: node#incarnation.attempt
+    start n1#1 peers=n2,n3       starts a server with incarnation 1, replacing any previous one
+    acquire n2#5.1 write object:b/k wait=1.5      the owner is node#incarnation.attempt
     release, refresh, force, tick, incarnation, suspect, unsuspect, learn, fresh, list
 """
 
@@ -27,27 +26,27 @@ from locks.messages import (
 from locks.table import LockTable
 
 
-class Storyteller:
+class LockReplayer:
     def __init__(self) -> None:
         self._table = LockTable(0.0, 1)
 
     def replay(self, text: str) -> str:
-        told: list[str] = []
+        lines: list[str] = []
         for line in text.splitlines():
             if line.startswith("    "):
                 continue
-            told.append(line)
+            lines.append(line)
             if line and not line.startswith("#"):
-                told.extend(f"    {caused}" for caused in self._run(line))
-        return "\n".join(told) + "\n"
+                lines.extend(f"    {caused}" for caused in self._run(line))
+        return "\n".join(lines) + "\n"
 
     def _run(self, line: str) -> list[str]:
-        seconds, verb, *words = line.split()
+        seconds, command, *words = line.split()
         now_s = float(seconds)
         named = dict(word.split("=", 1) for word in words if "=" in word)
         plain = [word for word in words if "=" not in word]
-        said: list[str] = getattr(self, f"_{verb}")(now_s, plain, named)
-        return said + [_late(late) for late in self._table.tick(now_s)]
+        effects: list[str] = getattr(self, f"_{command}")(now_s, plain, named)
+        return effects + [_late(late) for late in self._table.tick(now_s)]
 
     def _start(self, now_s: float, words: list[str], named: dict[str, str]) -> list[str]:
         peers = [peer for peer in named.get("peers", "").split(",") if peer]
@@ -58,7 +57,7 @@ class Storyteller:
             max_waiters=int(named.get("waiters", "256")),
             max_entries=int(named.get("entries", "200000")),
         )
-        return ["refuses until it knows what it granted before"]
+        return ["recovering"]
 
     def _fresh(self, now_s: float, words: list[str], named: dict[str, str]) -> list[str]:
         self._table.all_fresh()
@@ -126,7 +125,7 @@ def _reply(reply: Granted | Refused | Queued) -> str:
     if isinstance(reply, Granted):
         return f"granted for {reply.lease_s:g} s"
     if isinstance(reply, Queued):
-        return f"stands in line, ticket {reply.ticket}"
+        return f"queued, ticket {reply.ticket}"
     reason = f"refused: {reply.reason.name.lower().replace('_', ' ')}"
     return f"{reason} by {_name(reply.holder)}, {reply.age_s:g} s" if reply.holder else reason
 

@@ -1,4 +1,4 @@
-"""Drives as a dictionary, for tests of forming: what is on each, and what it answers."""
+"""In-memory drives for tests of cluster bootstrap."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ VOLUMES = "node{1...4}:9002/data/disk{1...4}"
 
 
 class SteppedClock:
-    """Sleep ends at once and moves the time."""
+    """A clock whose `sleep` advances the time and returns immediately."""
 
     def __init__(self) -> None:
         self.time = 100.0
@@ -29,7 +29,7 @@ class SteppedClock:
         self._slept = asyncio.Event()
 
     async def slept(self, times: int) -> None:
-        """Until somebody slept so often."""
+        """Waits until `sleep` has been called `times` times."""
         while self.sleeps < times:
             self._slept.clear()
             await self._slept.wait()
@@ -48,10 +48,10 @@ class SteppedClock:
 
 
 class PowerOff(BaseException):
-    """The forming node dies here."""
+    """Simulates a power failure of the bootstrapping node."""
 
 
-class KeptLog:
+class RecordingLog:
     def __init__(self) -> None:
         self.lines: list[tuple[str, dict[str, Any]]] = []
 
@@ -61,14 +61,16 @@ class KeptLog:
     warning = info
 
     def awaited(self) -> list[list[str]]:
-        """What each line about waiting names."""
+        """Returns the `awaited` field of each log line about waiting."""
         return [
-            fields["awaited"] for event, fields in self.lines if event == "waiting for the cluster"
+            fields["awaited"]
+            for event, fields in self.lines
+            if event == "waiting for cluster bootstrap"
         ]
 
 
-class World:
-    """The drives of a cluster. Nodes in `dark` do not answer; `broken` drives answer their error."""
+class BootstrapCluster:
+    """The drives of a cluster. Nodes in `offline` are unreachable, and drives in `broken` raise their error."""
 
     def __init__(self, volumes: str = VOLUMES) -> None:
         self.volumes = parse_volumes(volumes)
@@ -77,11 +79,11 @@ class World:
         for node in self.nodes:
             for drive in range(sum(v.node == node for v in self.volumes)):
                 self.content[node, drive] = b""
-        self.dark: set[str] = set()
+        self.offline: set[str] = set()
         self.broken: dict[tuple[str, int], HoldfastError] = {}
         self.mounts: set[str] = set()
         self.writes = 0
-        self.writes_left: int | None = None  # then the power goes
+        self.writes_left: int | None = None  # writes until the power fails
         self.seed = 0
         self.on_write: Callable[[], None] = lambda: None
 
@@ -106,7 +108,7 @@ class World:
         self.content[node, drive] = data
 
     def _answer(self, node: str, drive: int) -> None:
-        if node in self.dark:
+        if node in self.offline:
             raise HoldfastError("connection refused")
         if (node, drive) in self.broken:
             raise self.broken[node, drive]
@@ -127,14 +129,14 @@ class World:
 
     def node(
         self, node: str, access: Any = None, **changes: Any
-    ) -> tuple[Bootstrap, SteppedClock, KeptLog]:
+    ) -> tuple[Bootstrap, SteppedClock, RecordingLog]:
         self.seed += 1
-        clock, log = SteppedClock(), KeptLog()
+        clock, log = SteppedClock(), RecordingLog()
 
         async def may_be_taken(path: str) -> bool:
             return path in self.mounts
 
-        forming = Bootstrap(
+        bootstrap = Bootstrap(
             settings=self.settings(node, **changes),
             access=access or self,
             clock=clock,
@@ -142,11 +144,11 @@ class World:
             may_be_taken=may_be_taken,
             log=log,
         )
-        return forming, clock, log
+        return bootstrap, clock, log
 
     async def form(self) -> Format:
-        """All nodes run to the end; -> the cluster as the first one knows it."""
-        formings = [self.node(name)[0] for name in self.nodes]
-        clusters = await asyncio.gather(*(forming.run() for forming in formings))
+        """Bootstraps all nodes and returns the first node's view of the cluster."""
+        bootstraps = [self.node(name)[0] for name in self.nodes]
+        clusters = await asyncio.gather(*(bootstrap.run() for bootstrap in bootstraps))
         assert all(cluster.pools == clusters[0].pools for cluster in clusters)
         return clusters[0]

@@ -1,4 +1,4 @@
-"""Lock servers and requesters in one process, on a loop whose time is virtual."""
+"""Lock servers and clients in one process, on virtual time."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from tests.fakes.virtual_time import LoopClock
 T = TypeVar("T")
 
 
-class Seen:
-    """An observer that writes down what it is told."""
+class RecordingObserver:
+    """Records the events that a lock service reports."""
 
     def __init__(self) -> None:
         self.events: list[str] = []
@@ -39,11 +39,10 @@ class Seen:
         self.events.append(f"lost {resource_class}")
 
 
-class World:
-    """`servers` lock servers; `service(node)` is the requester's side of a node.
+class LockCluster:
+    """A cluster of lock servers. `service(node)` creates a client.
 
-    `dark`: these servers never answer. `deaf_to(message)` true: the message is lost on the way there.
-    `mute_to(message)` true: the answer is lost on the way back.
+    Servers in `offline` never respond. `drops_request` and `drops_response` select the messages to lose.
     """
 
     def __init__(self, servers: int = 4, delay_s: float = 0.001, seed: int = 1) -> None:
@@ -51,10 +50,10 @@ class World:
         self.clock = LoopClock()
         self.rng = random.Random(seed)
         self.delay_s = delay_s
-        self.dark: set[str] = set()
+        self.offline: set[str] = set()
         self.refusing: set[str] = set()
-        self.deaf_to: Callable[[str, Request], bool] = lambda server, message: False
-        self.mute_to: Callable[[str, Request], bool] = lambda server, message: False
+        self.drops_request: Callable[[str, Request], bool] = lambda server, message: False
+        self.drops_response: Callable[[str, Request], bool] = lambda server, message: False
         self.calls: list[tuple[float, str, Request]] = []
         self.drivers: dict[str, LockServerDriver] = {}
         for name in self.names:
@@ -70,9 +69,9 @@ class World:
 
     def service(
         self, node: str, policy: LockPolicy | None = None, incarnation: int = 1
-    ) -> tuple[LockService, Seen]:
+    ) -> tuple[LockService, RecordingObserver]:
         attempts = iter(range(1, 1_000_000))
-        seen = Seen()
+        seen = RecordingObserver()
         service = LockService(
             self,
             self.clock,
@@ -89,7 +88,7 @@ class World:
         await asyncio.sleep(self.delay_s * self.rng.uniform(0.5, 1.5))
         if server in self.refusing:
             raise ConnectionError(server)
-        if server in self.dark or self.deaf_to(server, message):
+        if server in self.offline or self.drops_request(server, message):
             await asyncio.sleep(3600)
         arrived = decode(encode(message))
         assert isinstance(arrived, Request)
@@ -97,14 +96,14 @@ class World:
         if isinstance(reply, asyncio.Future):
             reply = await reply
         await asyncio.sleep(self.delay_s * self.rng.uniform(0.5, 1.5))
-        if self.mute_to(server, message):
+        if self.drops_response(server, message):
             await asyncio.sleep(3600)
         answer = decode(encode(reply))
         assert isinstance(answer, Reply)
         return answer
 
     def held(self) -> dict[str, int]:
-        """How many servers hold each resource."""
+        """Returns how many servers hold each resource."""
         counts: dict[str, int] = {}
         for driver in self.drivers.values():
             for entry in driver.server.table.snapshot(self.clock.monotonic()):
