@@ -1,4 +1,4 @@
-"""The way past gRPC: who gets in, what is used again, and what happens where there is no such way."""
+"""Tests the direct TCP streams that bypass gRPC: authentication, connection reuse and fallback."""
 
 from __future__ import annotations
 
@@ -40,9 +40,9 @@ async def exchange(connection: GrpcConnection | ByteLane, message: bytes) -> byt
 
 
 @pytest.mark.parametrize("secure", [False, True])
-async def test_streams_follow_each_other_on_one_connection(secure: bool, tmp_path: Path) -> None:
+async def test_consecutive_streams_reuse_one_connection(secure: bool, tmp_path: Path) -> None:
     certificates = Certificates(Authority(tmp_path).files()) if secure else None
-    serving = set()  # a listener has a task for each connection
+    serving = set()  # the listener has one task per connection
 
     async def noted(kind: str, stream: AcceptedStream) -> None:
         serving.add(asyncio.current_task())
@@ -61,15 +61,16 @@ async def test_streams_follow_each_other_on_one_connection(secure: bool, tmp_pat
         await server.stop()
 
 
-async def test_who_has_no_certificate_of_the_authority_gets_no_stream(tmp_path: Path) -> None:
+async def test_stream_requires_certificate_from_the_ca(tmp_path: Path) -> None:
     mine = Certificates(Authority(tmp_path).files())
     stranger = Certificates(Authority(tmp_path, "another").files("stranger"))
     server = GrpcServer(echo, lambda beat: beat, mine)
-    connection = await reached(await server.start("127.0.0.1", 0), mine)
+    port = await server.start("127.0.0.1", 0)
+    connection = await reached(port, mine)
     place = server.listener.place
     try:
         for certificates in (stranger, None):
-            other = GrpcWire(certificates).dial("127.0.0.1:1", "bulk")
+            other = GrpcWire(certificates).dial(f"127.0.0.1:{port}", "bulk")
             with pytest.raises(TargetFailed):
                 await other.byte_lane.find(place)
             other.close()
@@ -79,8 +80,8 @@ async def test_who_has_no_certificate_of_the_authority_gets_no_stream(tmp_path: 
         await server.stop()
 
 
-@pytest.mark.parametrize("there", ["nobody", "a stranger"])
-async def test_where_another_port_is_not_the_peers_bytes_go_by_grpc(there: str) -> None:
+@pytest.mark.parametrize("port_use", ["closed", "another service"])
+async def test_falls_back_to_grpc_if_advertised_port_is_not_the_peer(port_use: str) -> None:
     server = GrpcServer(echo, lambda beat: beat)
     bound = await server.start("127.0.0.1", 0)
 
@@ -89,7 +90,7 @@ async def test_where_another_port_is_not_the_peers_bytes_go_by_grpc(there: str) 
 
     stranger = await asyncio.start_server(greet, "127.0.0.1", 0)
     port = stranger.sockets[0].getsockname()[1]
-    if there == "nobody":
+    if port_use == "closed":
         stranger.close()
     server.listener.place = port.to_bytes(2, "big") + server.listener.place[2:]
     connection = await reached(bound)
@@ -102,14 +103,14 @@ async def test_where_another_port_is_not_the_peers_bytes_go_by_grpc(there: str) 
         await server.stop()
 
 
-async def test_what_is_no_stream_is_hung_up_on() -> None:
+async def test_invalid_opening_closes_the_connection() -> None:
     server = GrpcServer(echo, lambda beat: beat)
     connection = await reached(await server.start("127.0.0.1", 0))
     port = int.from_bytes(server.listener.place[:2], "big")
     try:
-        for said in (b"GET / HTTP/1.1\r\n\r\n", b"\x00\xff\xff\xff\xff", b"\x01\x00\x00\x00\x00"):
+        for junk in (b"GET / HTTP/1.1\r\n\r\n", b"\x00\xff\xff\xff\xff", b"\x01\x00\x00\x00\x00"):
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
-            writer.write(said)
+            writer.write(junk)
             greeting = await reader.readexactly(21)
             with contextlib.suppress(ConnectionResetError):
                 async with asyncio.timeout(20):
@@ -121,8 +122,8 @@ async def test_what_is_no_stream_is_hung_up_on() -> None:
         await server.stop()
 
 
-async def test_a_connection_that_nobody_uses_is_seen_to_be_closed() -> None:
-    """Also where its last frame came before anybody asked for it: else the next stream would get a dead one."""
+async def test_close_of_an_idle_connection_is_detected() -> None:
+    """This must hold even if its last frame arrived unrequested, or the next stream would get a closed connection."""
     with socket.create_server(("127.0.0.1", 0)) as listening:
         loop, lost = asyncio.get_running_loop(), asyncio.Event()
         _, pipe = await loop.create_connection(Pipe, *listening.getsockname())
@@ -135,23 +136,23 @@ async def test_a_connection_that_nobody_uses_is_seen_to_be_closed() -> None:
         assert pipe.lost
 
 
-async def test_the_connection_that_found_the_way_is_not_kept_for_a_stream() -> None:
-    """A listener closes it after a few seconds, perhaps just when an upload begins on it."""
-    greeting, heard = bytes(16), asyncio.get_running_loop().create_future()
+async def test_probe_connection_is_not_reused() -> None:
+    """The listener closes it after a few seconds, possibly just as an upload starts on it."""
+    greeting, received = bytes(16), asyncio.get_running_loop().create_future()
 
     async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(bytes((Frame.DATA, 0, 0, 0, len(greeting))) + greeting)
-        heard.set_result(await reader.read())
+        received.set_result(await reader.read())
         writer.close()
 
     async with await asyncio.start_server(greet, "127.0.0.1", 0) as server:
         lane = ByteLane("127.0.0.1")
         await lane.find(server.sockets[0].getsockname()[1].to_bytes(2, "big") + greeting)
         assert lane.is_usable
-        assert await asyncio.wait_for(heard, 10) == b""
+        assert await asyncio.wait_for(received, 10) == b""
 
 
-async def test_a_renewed_certificate_costs_no_stream(tmp_path: Path) -> None:
+async def test_streams_survive_certificate_renewal(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     certificates = Certificates(authority.files())
     listener, lane = Listener(echo, certificates), ByteLane("127.0.0.1", certificates)

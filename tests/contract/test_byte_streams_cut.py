@@ -1,6 +1,6 @@
-"""A transfer past gRPC whose connection ends at each of its bytes in turn: no part is ever taken for the whole.
+"""Cuts a direct TCP transfer at each byte and checks that a partial transfer never counts as complete.
 
-What drives and coordinators make of a transfer that broke is played in tests/crash.
+tests/crash covers how drives and coordinators handle a broken transfer.
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ import pytest
 
 from node.errors import TargetFailed
 from node.runtime import byte_streams
-from tests.contract.wire_world import Callee, caller, find_way_past_grpc, listening, within
+from tests.contract.wire_harness import Callee, caller, listening, use_direct_streams, within
 
 MESSAGES = [b"first", b"second"]
 
 
 class CutPipe(byte_streams.Pipe):
-    """Receives byte by byte. Both ends count together; the one that gets a byte too many is gone."""
+    """Receives one byte at a time. Both ends share the budget `left`; the end that exceeds it aborts."""
 
     left: int | None = None
 
@@ -46,7 +46,7 @@ async def download(peers, name):
 
 
 @pytest.mark.parametrize("transfer", [upload, download])
-async def test_a_transfer_is_whole_or_fails_and_the_next_one_works(transfer, monkeypatch):
+async def test_cut_transfer_is_never_truncated_and_the_next_succeeds(transfer, monkeypatch):
     monkeypatch.setattr(byte_streams, "Pipe", CutPipe)
     monkeypatch.setattr(CutPipe, "left", None)
     stored = []
@@ -61,7 +61,7 @@ async def test_a_transfer_is_whole_or_fails_and_the_next_one_works(transfer, mon
 
     callee = Callee(upload=take, download=give)
     async with listening(callee), caller(callee.name) as peers:
-        await find_way_past_grpc(peers, callee.name)
+        await use_direct_streams(peers, callee.name)
         for cut_at in itertools.count():
             assert await transfer(peers, callee.name) == MESSAGES
             CutPipe.left = cut_at

@@ -1,4 +1,4 @@
-"""A file system that others have filled to the last byte: the drive opens, reads and deletes, and room comes back."""
+"""Tests the ballast file, which lets a drive open, read and delete on a completely full file system."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from node.limits import MIB
 from node.protocol import drive_ops
 from node.runtime.drive_client import DriveSettings
 from node.storage_engine.catalog.ballast import PARTS, Ballast
-from tests.contract.drive_world import drive_world, new_epoch, object_record, tombstone
+from tests.contract.drive_harness import new_epoch, object_record, running_drive, tombstone
 
 
-class Room:
-    """node.storage_engine.layout.FreeSpace, with as much room as is said."""
+class FakeFreeSpace:
+    """Stub of `FreeSpace` that reports `free` bytes."""
 
     reserve_bytes = 8 * MIB
     free = 0
@@ -26,8 +26,8 @@ class Room:
         return 100 * MIB, self.free
 
 
-def test_it_gives_room_in_parts_and_takes_it_again(tmp_path: Path) -> None:
-    space = Room()
+def test_ballast_is_released_in_parts_and_regrown(tmp_path: Path) -> None:
+    space = FakeFreeSpace()
     ballast = Ballast(str(tmp_path), space)  # type: ignore[arg-type]
 
     def balance(free: int) -> None:
@@ -36,7 +36,7 @@ def test_it_gives_room_in_parts_and_takes_it_again(tmp_path: Path) -> None:
 
     balance(100 * MIB)
     assert ballast.size_bytes == 4 * MIB
-    balance(5 * MIB)  # little, and more than a part of it
+    balance(5 * MIB)  # low, but more than one ballast part
     assert ballast.size_bytes == 4 * MIB
     for left in (3, 2, 1, 0):
         balance(0)
@@ -46,13 +46,13 @@ def test_it_gives_room_in_parts_and_takes_it_again(tmp_path: Path) -> None:
     assert ballast.size_bytes == 0
     balance(100 * MIB)
     assert ballast.size_bytes == 4 * MIB == PARTS * MIB
-    space.reserve_bytes = 0  # the operator wants none from now on
+    space.reserve_bytes = 0  # the operator disables the reserve
     assert [ballast.give() for _ in range(5)] == [True] * 4 + [False]
 
 
 @pytest.fixture
 def small(tmp_path: Path) -> Iterator[Path]:
-    """An ext4 file system of its own, of 256 MiB."""
+    """Mounts a private ext4 file system of 256 MiB."""
     if os.geteuid() != 0:
         pytest.skip("a mount needs root")
     image, path = tmp_path / "image", tmp_path / "drive"
@@ -72,7 +72,7 @@ def small(tmp_path: Path) -> Iterator[Path]:
 
 
 def fill(path: Path) -> None:
-    """To the last byte, as a log that nobody rotates."""
+    """Writes to `path` until the file system has no free byte."""
     with path.open("ab", buffering=0) as file:
         for size in (MIB, 4096, 512, 1):
             try:
@@ -82,18 +82,18 @@ def fill(path: Path) -> None:
                 continue
 
 
-async def test_a_drive_filled_by_others_opens_again_reads_and_deletes(small: Path) -> None:
+async def test_full_file_system_still_allows_open_read_and_delete(small: Path) -> None:
     key, epoch = b"bucket\0key", new_epoch(1)
-    async with drive_world(small, settings=DriveSettings(unlink_after_s=0.0)) as world:
+    async with running_drive(small, settings=DriveSettings(unlink_after_s=0.0)) as world:
         committed = await world.ask(drive_ops.Commit(key, object_record(epoch), b"shard"))
-        assert isinstance(committed, drive_ops.Committed) and committed.accepted
-        assert isinstance(await world.ask(drive_ops.Check()), drive_ops.Usage)
+        assert isinstance(committed, drive_ops.CommitVote) and committed.accepted
+        assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveUsage)
         fill(small / "foreign.log")
         assert os.statvfs(small).f_bavail == 0
         for _ in range(2):
             await world.crash()
             state = await world.ask(drive_ops.Read(key, True))
-            assert isinstance(state, drive_ops.State) and state.entries[0].shard == b"shard"
+            assert isinstance(state, drive_ops.KeyState) and state.entries[0].shard == b"shard"
         marker = tombstone(new_epoch(2), epoch)
         deleted = await world.ask(drive_ops.Commit(key, marker, b""))
-        assert isinstance(deleted, drive_ops.Committed) and deleted.accepted
+        assert isinstance(deleted, drive_ops.CommitVote) and deleted.accepted

@@ -1,4 +1,4 @@
-"""Long shard files on a real file system: past the page cache, and the same bytes whatever happens on the way."""
+"""Tests direct I/O for large shard files, and its fallback to buffered writes, on a real file system."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
 from node.storage_engine.shards import direct, files
-from tests.contract.drive_world import LONG_S, NO_RESERVE, SETTINGS, drive_world
+from tests.contract.drive_harness import LONG_S, NO_RESERVE, SETTINGS, running_drive
 
 DATA = b"1" * 16
 
 
 class Drive:
-    """One shard file with random content, and the verbs that write it."""
+    """Writes one shard file with random content through `ShardFiles`."""
 
     def __init__(self, path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         block = direct.block_bytes(str(path))
@@ -39,8 +39,8 @@ class Drive:
         )
         self.path = Path(self.files.path_of(DATA))
         self.path.parent.mkdir(parents=True)
-        self.cached_bytes = 0  # that went through the page cache
-        self.refuses: int | None = None  # the errno of direct writes
+        self.cached_bytes = 0  # bytes written through the page cache
+        self.refuses: int | None = None  # the errno with which direct writes fail
         self._pwritev = os.pwritev
         monkeypatch.setattr(os, "pwritev", self._watched)
 
@@ -84,7 +84,7 @@ def drive(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_less_than_a_block_goes_through_the_page_cache_however_it_is_cut(drive, seed):
+def test_only_the_last_partial_block_is_buffered(drive, seed):
     rng = random.Random(seed)
     drive.open(rng.randrange(MIB, 3 * MIB))
     at = HEADER_BYTES
@@ -104,7 +104,7 @@ def test_a_short_file_stays_in_the_page_cache(drive):
 
 
 @pytest.mark.parametrize("trouble", ["a gap", "memory askew", "the device"])
-def test_what_cannot_go_past_the_cache_goes_through_it(drive, trouble):
+def test_falls_back_to_buffered_writes(drive, trouble):
     drive.open(3 * MIB)
     drive.write(HEADER_BYTES, MIB + 5)
     drive.refuses = errno.EINVAL if trouble == "the device" else None
@@ -114,7 +114,7 @@ def test_what_cannot_go_past_the_cache_goes_through_it(drive, trouble):
     assert drive.is_whole() and drive.cached_bytes == drive.size - MIB
 
 
-def test_a_file_that_is_begun_anew_has_nothing_of_its_first_time(drive):
+def test_reopened_file_discards_earlier_content(drive):
     drive.open(3 * MIB)
     drive.write(HEADER_BYTES, 2 * MIB + 5)
     drive.open(2 * MIB)
@@ -122,14 +122,14 @@ def test_a_file_that_is_begun_anew_has_nothing_of_its_first_time(drive):
     assert drive.is_whole() and drive.descriptors() == 0
 
 
-def test_room_that_was_taken_ahead_does_not_make_a_file_whole(drive):
+def test_preallocation_does_not_count_as_written(drive):
     drive.open(3 * MIB)
     drive.write(HEADER_BYTES, MIB)
     assert drive.path.stat().st_size == drive.size
     assert not drive.is_whole()
 
 
-def test_a_full_device_ends_the_file_and_a_failing_one_condemns_the_drive(drive):
+def test_enospc_removes_the_file_and_eio_condemns_the_drive(drive):
     drive.open(2 * MIB)
     drive.refuses = errno.ENOSPC
     assert drive.write(HEADER_BYTES, MIB).fault == DriveFault.NO_SPACE
@@ -143,14 +143,14 @@ def test_a_full_device_ends_the_file_and_a_failing_one_condemns_the_drive(drive)
     ("settings", "is_direct"),
     [({}, True), ({"direct_io": False}, False), ({"relaxed": True}, False)],
 )
-async def test_a_drive_process_does_as_it_is_set(drive, tmp_path, settings, is_direct):
+async def test_drive_process_honours_direct_io_settings(drive, tmp_path, settings, is_direct):
     cut = StripeLayout(2 * MIB, 1, MIB)
     header = ShardHeader.of(cut, data_id=DATA, shard=0, n=2).encode()
-    async with drive_world(tmp_path / "drive", settings=replace(SETTINGS, **settings)) as world:
+    async with running_drive(tmp_path / "drive", settings=replace(SETTINGS, **settings)) as world:
         assert await world.ask(drive_ops.StageOpen(DATA, header)) == drive_ops.Done()
         assert await world.ask(drive_ops.StageWrite(DATA, 256, 256, 8192)) == drive_ops.Done()
         assert (world.file(DATA).stat().st_size != 256 + 8192) is is_direct
 
 
-def test_other_file_systems_are_left_alone():
+def test_no_direct_io_on_other_file_systems():
     assert direct.block_bytes("/proc") == direct.block_bytes("/no/such/folder") == 0

@@ -1,4 +1,4 @@
-"""The drive in memory, held against the real one: its rows against RocksDB, its answers against a drive process."""
+"""Compares the in-memory drive with the real one: its rows with RocksDB, its responses with a drive process."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from hypothesis import strategies as st
 from node.protocol import drive_ops
 from node.runtime.arena import Arena
 from node.storage_engine.catalog.engine import Engine
-from tests.contract.drive_world import (
+from tests.contract.drive_harness import (
     DRIVE,
-    drive_world,
     new_epoch,
     object_record,
+    running_drive,
     tombstone,
 )
 from tests.fakes.memory_drive import Disk, MemoryDrive, MemoryEngine
@@ -30,7 +30,7 @@ _batch = st.dictionaries(_name, st.none() | st.binary(max_size=4), max_size=5)
 
 @settings(max_examples=25, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(batches=st.lists(st.tuples(_batch, _batch), max_size=8), starts=st.lists(_name, max_size=4))
-def test_rows_in_memory_are_as_rocksdb_has_them(
+def test_memory_engine_matches_rocksdb(
     batches: list[tuple[dict[bytes, bytes | None], dict[bytes, bytes | None]]], starts: list[bytes]
 ) -> None:
     with tempfile.TemporaryDirectory() as directory:
@@ -69,8 +69,8 @@ def test_rows_that_were_not_flushed_are_gone_after_a_power_off() -> None:
     assert (engine.get_shard(b"s"), engine.get_shard(b"t")) == (b"1", None)
 
 
-class Asked:
-    """A drive of either kind: verbs in, replies out."""
+class DriveClient:
+    """Sends drive operations to a real or in-memory drive."""
 
     def __init__(self, submit: object, arena: Arena) -> None:
         self._submit, self.arena = submit, arena
@@ -81,16 +81,16 @@ class Asked:
 
 
 @asynccontextmanager
-async def asked(kind: str, path: Path) -> AsyncIterator[Asked]:
+async def drive_client(kind: str, path: Path) -> AsyncIterator[DriveClient]:
     if kind == "real":
-        async with drive_world(path) as world:
-            yield Asked(world.drive.submit, world.arena)
+        async with running_drive(path) as world:
+            yield DriveClient(world.drive.submit, world.arena)
         return
     arena = Arena(1 << 20)
     drive = MemoryDrive(Disk(DRIVE), arena.memory, lambda: 1.0)
     drive.start()
     try:
-        yield Asked(drive.submit, arena)
+        yield DriveClient(drive.submit, arena)
     finally:
         drive.power_off()
         arena.close()
@@ -100,9 +100,9 @@ DATA = bytes(range(16))
 
 
 @pytest.mark.parametrize("kind", ["real", "fake"])
-async def test_a_shard_file_from_its_first_byte_to_its_last(kind: str, tmp_path: Path) -> None:
+async def test_shard_file_lifecycle(kind: str, tmp_path: Path) -> None:
     key = b"bucket\0k"
-    async with asked(kind, tmp_path / "disk") as ask:
+    async with drive_client(kind, tmp_path / "disk") as ask:
         slab = await ask.arena.alloc(100, deadline=asyncio.get_running_loop().time() + 5)
         slab.view[:] = bytes(range(100))
 
@@ -126,7 +126,7 @@ async def test_a_shard_file_from_its_first_byte_to_its_last(kind: str, tmp_path:
         assert await ask(drive_ops.StageWrite(DATA, 54, slab.offset + 50, 50)) == drive_ops.Done()
         assert await ask(drive_ops.StageWrite(DATA, 4, slab.offset, 50)) == drive_ops.Done()
         assert fault(await ask(drive_ops.StageSync(DATA, 105))) == "bad_request"
-        # A failed sync ends that file: it is opened anew.
+        # A failed sync discards the file, so it must be opened again.
         for op in (
             drive_ops.StageOpen(DATA, b"head"),
             drive_ops.StageWrite(DATA, 4, slab.offset, 100),
@@ -138,53 +138,53 @@ async def test_a_shard_file_from_its_first_byte_to_its_last(kind: str, tmp_path:
         assert await ask(drive_ops.ShardCheck(DATA, 104)) == drive_ops.Count(104)
         assert fault(await ask(drive_ops.ShardCheck(DATA, 103))) == "corrupt"
         assert fault(await ask(drive_ops.ShardCheck(DATA, 104, deep=True))) == "corrupt"
-        assert await ask(drive_ops.Commit(key, record)) == drive_ops.Committed(True, first)
+        assert await ask(drive_ops.Commit(key, record)) == drive_ops.CommitVote(True, first)
         assert await ask(drive_ops.StageDrop(DATA)) == drive_ops.Done()
         assert await read(0, 4) == b"head", "a record refers to it"
-        # Rebuilt beside itself: the old bytes stay until the new ones are whole.
+        # During a repair the old content stays readable until the new content is complete.
         assert await ask(drive_ops.StageOpen(DATA, b"HEAD")) == drive_ops.Done()
         assert await read(0, 4) == b"head"
         assert await ask(drive_ops.StageSync(DATA, 4)) == drive_ops.Done()
         assert await read(0, 4) == b"HEAD"
         assert isinstance(await ask(drive_ops.Repair(key, record)), drive_ops.RepairDone)
         gone = tombstone(second := new_epoch(2), first)
-        assert await ask(drive_ops.Commit(key, gone)) == drive_ops.Committed(True, second)
-        assert await ask(drive_ops.Decided(key, second)) == drive_ops.Done()
-        assert await read(0, 4) == b"HEAD", "whoever was reading it may finish"
+        assert await ask(drive_ops.Commit(key, gone)) == drive_ops.CommitVote(True, second)
+        assert await ask(drive_ops.MarkCommitted(key, second)) == drive_ops.Done()
+        assert await read(0, 4) == b"HEAD", "running reads may finish"
         slab.release()
 
 
 @pytest.mark.parametrize("kind", ["real", "fake"])
-async def test_the_verbs_of_the_protocol_answer_alike(kind: str, tmp_path: Path) -> None:
-    """The code behind them is the same; this is about what the fake puts around it."""
+async def test_real_and_fake_drive_respond_alike(kind: str, tmp_path: Path) -> None:
+    """Both run the same catalog code, so this tests the fake's wrapper around it."""
     key = b"bucket\0k"
-    async with asked(kind, tmp_path / "disk") as ask:
+    async with drive_client(kind, tmp_path / "disk") as ask:
         first, second = new_epoch(), new_epoch(2)
         one, two = object_record(first), object_record(second, first)
-        assert await ask(drive_ops.Read(key)) == drive_ops.State(bytes(24), bytes(24))
-        assert await ask(drive_ops.Commit(key, one, b"shard")) == drive_ops.Committed(True, first)
-        assert await ask(drive_ops.Commit(key, one, b"shard")) == drive_ops.Committed(True, first)
+        assert await ask(drive_ops.Read(key)) == drive_ops.KeyState(bytes(24), bytes(24))
+        assert await ask(drive_ops.Commit(key, one, b"shard")) == drive_ops.CommitVote(True, first)
+        assert await ask(drive_ops.Commit(key, one, b"shard")) == drive_ops.CommitVote(True, first)
         state = await ask(drive_ops.Read(key, True))
-        assert isinstance(state, drive_ops.State) and state.entries[0].shard == b"shard"
+        assert isinstance(state, drive_ops.KeyState) and state.entries[0].shard == b"shard"
         fenced = new_epoch(9)
         state = await ask(drive_ops.Fence(key, fenced))
-        assert isinstance(state, drive_ops.State) and state.highest == fenced
-        assert await ask(drive_ops.Commit(key, two)) == drive_ops.Committed(False, fenced)
-        await ask(drive_ops.Enqueue(key, first, (1, 5)))
-        await ask(drive_ops.Repaired(key, first, (5, 7)))
-        page = await ask(drive_ops.Pending())
+        assert isinstance(state, drive_ops.KeyState) and state.highest == fenced
+        assert await ask(drive_ops.Commit(key, two)) == drive_ops.CommitVote(False, fenced)
+        await ask(drive_ops.EnqueueRepair(key, first, (1, 5)))
+        await ask(drive_ops.MarkRepaired(key, first, (5, 7)))
+        page = await ask(drive_ops.ListPending())
         assert isinstance(page, drive_ops.PendingPage)
         assert [(e.decided, e.missed) for e in page.entries] == [(False, ()), (True, (1,))]
-        await ask(drive_ops.Decided(key, first))
-        await ask(drive_ops.Repaired(key, first, (1,)))
-        page = await ask(drive_ops.Pending())
+        await ask(drive_ops.MarkCommitted(key, first))
+        await ask(drive_ops.MarkRepaired(key, first, (1,)))
+        page = await ask(drive_ops.ListPending())
         assert isinstance(page, drive_ops.PendingPage) and page.entries == ()
-        assert isinstance(await ask(drive_ops.Check()), drive_ops.Usage)
+        assert isinstance(await ask(drive_ops.HealthCheck()), drive_ops.DriveUsage)
 
 
 @pytest.mark.parametrize("kind", ["real", "fake"])
-async def test_the_copy_of_identities_is_replaced_as_a_whole(kind: str, tmp_path: Path) -> None:
-    async with asked(kind, tmp_path / "disk") as ask:
+async def test_identity_copy_is_replaced_only_by_a_newer_version(kind: str, tmp_path: Path) -> None:
+    async with drive_client(kind, tmp_path / "disk") as ask:
         assert await ask(drive_ops.IdentityRead()) == drive_ops.Blob(b"")
         assert await ask(drive_ops.IdentityWrite(3, b"three" * 1000)) == drive_ops.Done()
         assert await ask(drive_ops.IdentityWrite(5, b"five")) == drive_ops.Done()
@@ -192,13 +192,13 @@ async def test_the_copy_of_identities_is_replaced_as_a_whole(kind: str, tmp_path
         assert await ask(drive_ops.IdentityRead()) == drive_ops.Blob(b"five")
 
 
-async def test_the_copy_of_identities_outlives_the_process(tmp_path: Path) -> None:
-    async with drive_world(tmp_path / "disk") as world:
+async def test_identity_copy_survives_a_crash(tmp_path: Path) -> None:
+    async with running_drive(tmp_path / "disk") as world:
         assert await world.ask(drive_ops.IdentityWrite(3, b"three")) == drive_ops.Done()
         (world.path / "identity.new").write_bytes(b"a write that power ended")
         await world.crash()
         assert await world.ask(drive_ops.IdentityRead()) == drive_ops.Blob(b"three")
-        # An older one may be right: what a quorum said after the restart.
+        # After a restart an older version is accepted, because it may come from a quorum read.
         assert await world.ask(drive_ops.IdentityWrite(2, b"two")) == drive_ops.Done()
         assert await world.ask(drive_ops.IdentityRead()) == drive_ops.Blob(b"two")
-        assert isinstance(await world.ask(drive_ops.Check()), drive_ops.Usage)
+        assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveUsage)

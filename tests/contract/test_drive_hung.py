@@ -1,4 +1,4 @@
-"""A drive process that is stopped in its tracks: its node goes on, and nothing is reused too early."""
+"""Tests a drive process stopped by SIGSTOP: its node continues, and does not reuse shared memory too early."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from node.protocol import drive_ops
 from node.runtime.arena import Arena
 from node.runtime.drive_client import DriveProcess, DriveSettings
 from node.runtime.system import SystemClock, SystemRng
-from tests.contract.drive_world import DRIVE, FORMAT, NO_RESERVE
+from tests.contract.drive_harness import DRIVE, FORMAT, NO_RESERVE
 from tests.fakes.waiting import until
 from tests.unit.test_drive_gate import Metrics
 
 
-async def test_a_stopped_drive_fails_fast_and_comes_back(
+async def test_hung_drive_fails_fast_and_recovers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rows = {n: replace(r, attempt_s=r.attempt_s / 6) for n, r in DRIVE_OPERATIONS.items()}
@@ -70,13 +70,13 @@ async def test_a_stopped_drive_fails_fast_and_comes_back(
         with pytest.raises(TargetDown):
             await gate.call(ids[0], drive_ops.Read(b"b\0k"), deadline=soon())
         other = await gate.ask(ids[1], drive_ops.Read(b"b\0k"), deadline=soon())
-        assert isinstance(other, drive_ops.State)
+        assert isinstance(other, drive_ops.KeyState)
     finally:
         os.kill(hung, signal.SIGCONT)
     await until(lambda: gate.state(ids[0]) is DriveState.ONLINE)
     assert services[0].pid == hung and services[0].starts == 1, "it was never restarted"
     assert isinstance(
-        await gate.ask(ids[0], drive_ops.Read(b"b\0k"), deadline=soon()), drive_ops.State
+        await gate.ask(ids[0], drive_ops.Read(b"b\0k"), deadline=soon()), drive_ops.KeyState
     )
     await until(lambda: arena.free_bytes == arena.size_bytes)
     gate.stop()
@@ -84,7 +84,7 @@ async def test_a_stopped_drive_fails_fast_and_comes_back(
 
 
 async def until_formatted(gate: DriveGate, index: int, data: bytes) -> None:
-    """FormatWrite with the shortened bounds of this test; a busy machine may need more than one attempt."""
+    """Formats the drive. With this test's short timeouts, a busy machine may need several attempts."""
     async with asyncio.timeout(30):
         while True:
             try:

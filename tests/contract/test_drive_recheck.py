@@ -1,4 +1,4 @@
-"""A drive on which a sync failed: read back from the device, what is damaged set aside, what was forgotten noticed."""
+"""Tests the recheck after a failed sync, which rereads the device, quarantines damage and detects lost writes."""
 
 from __future__ import annotations
 
@@ -22,29 +22,29 @@ from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.faults import DriveError
 from node.storage_engine.server import HEAD, Server
 from node.storage_engine.store import DriveOptions
-from tests.contract.drive_world import (
+from tests.contract.drive_harness import (
     DRIVE,
     LONG_S,
     NO_RESERVE,
-    drive_world,
     fault,
     new_epoch,
     object_record,
+    running_drive,
 )
-from tests.contract.test_drive_scrub import DATA, KEY, set_aside, shard_file
+from tests.contract.test_drive_scrub import DATA, KEY, quarantined, shard_file
 
 OTHER = b"bucket\0other"
 
 
-class Life:
-    """One process's life of a drive, on a thread; the next one is given the same witness."""
+class ServerRun:
+    """One run of a drive server on a thread. Successive runs share an acknowledgement record."""
 
-    def __init__(self, path: Path, arena: mmap.mmap, witness: AckRecord) -> None:
+    def __init__(self, path: Path, arena: mmap.mmap, acks: AckRecord) -> None:
         self.path = path.resolve()
         self.socket, theirs = socket.socketpair()
         self.socket.settimeout(LONG_S)
         options = DriveOptions(path=str(path), reserve=NO_RESERVE)
-        self.server = Server(options, theirs, arena, witness)
+        self.server = Server(options, theirs, arena, acks)
         self.thread = threading.Thread(target=self.server.run, daemon=True)
         self.thread.start()
 
@@ -56,19 +56,19 @@ class Life:
         return drive_ops.decode_reply(self.socket.recv(length - 4, socket.MSG_WAITALL))
 
     def end(self) -> None:
-        """As by SIGKILL: nothing is written any more, and all that is open is let go."""
+        """Stops the server as SIGKILL would: it writes nothing further and releases its files."""
         self.socket.close()
         self.thread.join(LONG_S)
         store = self.server.store
         if store is not None and self.server.condemned is not None:
             store.catalog.engine.close()
             for descriptor in list(Path("/proc/self/fd").iterdir()):
-                if descriptor.resolve() == self.path:  # by which the store locks its directory
+                if descriptor.resolve() == self.path:  # the store's directory lock
                     layout.os.close(int(descriptor.name))
 
 
-class Sick:
-    """Syncs of the catalog's log fail while `failing`."""
+class SyncFault:
+    """Makes syncs of the catalog's log fail while `failing` is set."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.failing = False
@@ -87,99 +87,97 @@ def arena() -> mmap.mmap:
     return mmap.mmap(-1, 1 << 20)
 
 
-def stage(life: Life, arena: mmap.mmap, content: bytes) -> None:
+def stage(run: ServerRun, arena: mmap.mmap, content: bytes) -> None:
     arena[: len(content)] = content
     for op in (
         drive_ops.StageOpen(DATA, b""),
         drive_ops.StageWrite(DATA, 0, 0, len(content)),
         drive_ops.StageSync(DATA, len(content)),
     ):
-        assert life.ask(op) == drive_ops.Done()
+        assert run.ask(op) == drive_ops.Done()
 
 
 @pytest.mark.parametrize("damaged", [False, True])
-def test_after_a_failed_sync_the_drive_is_read_back_before_it_answers(
+def test_drive_is_rechecked_after_a_failed_sync(
     tmp_path: Path, arena: mmap.mmap, monkeypatch: pytest.MonkeyPatch, damaged: bool
 ) -> None:
     (tmp_path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
-    witness, sick, content = AckRecord(), Sick(monkeypatch), shard_file()
-    life = Life(tmp_path, arena, witness)
-    stage(life, arena, content)
+    acks, sync_fault, content = AckRecord(), SyncFault(monkeypatch), shard_file()
+    run = ServerRun(tmp_path, arena, acks)
+    stage(run, arena, content)
     epoch = new_epoch(1)
-    assert life.ask(
+    assert run.ask(
         drive_ops.Commit(KEY, object_record(epoch, data=(DATA,)))
-    ) == drive_ops.Committed(True, epoch)
-    sick.failing = True
-    reply = life.ask(drive_ops.Commit(OTHER, object_record(new_epoch(1)), b"x"))
+    ) == drive_ops.CommitVote(True, epoch)
+    sync_fault.failing = True
+    reply = run.ask(drive_ops.Commit(OTHER, object_record(new_epoch(1)), b"x"))
     assert isinstance(reply, drive_ops.Failed), "nothing is acknowledged after a failed sync"
-    assert fault(life.ask(drive_ops.Read(KEY))) == DriveFault.CONDEMNED
-    life.end()
+    assert fault(run.ask(drive_ops.Read(KEY))) == DriveFault.CONDEMNED
+    run.end()
 
     file = tmp_path / "shards" / DATA.hex()[:2] / DATA.hex()
     if damaged:
-        rotten = bytearray(content)
-        rotten[-1] ^= 1
-        file.write_bytes(bytes(rotten))
-    life = Life(tmp_path, arena, witness)
-    assert isinstance(life.ask(drive_ops.Read(KEY)), drive_ops.Failed), "it cannot be opened yet"
-    assert witness.doubted
-    life.end()
+        corrupt = bytearray(content)
+        corrupt[-1] ^= 1
+        file.write_bytes(bytes(corrupt))
+    run = ServerRun(tmp_path, arena, acks)
+    assert isinstance(run.ask(drive_ops.Read(KEY)), drive_ops.Failed), "it cannot be opened yet"
+    assert acks.doubted
+    run.end()
 
-    sick.failing = False
-    life = Life(tmp_path, arena, witness)
-    state = life.ask(drive_ops.Read(KEY))
-    assert isinstance(state, drive_ops.State) and state.entries[0].epoch == epoch
-    assert not witness.doubted
-    check = life.ask(drive_ops.ShardCheck(DATA, len(content)))
+    sync_fault.failing = False
+    run = ServerRun(tmp_path, arena, acks)
+    state = run.ask(drive_ops.Read(KEY))
+    assert isinstance(state, drive_ops.KeyState) and state.entries[0].epoch == epoch
+    assert not acks.doubted
+    check = run.ask(drive_ops.ShardCheck(DATA, len(content)))
     if damaged:
-        assert fault(check) == DriveFault.NOT_FOUND, (
-            "the census finds it missing, and repair brings it"
-        )
-        assert set_aside(tmp_path) == [bytes(rotten)]
+        assert fault(check) == DriveFault.NOT_FOUND, "the redundancy scan will find it missing"
+        assert quarantined(tmp_path) == [bytes(corrupt)]
     else:
         assert check == drive_ops.Count(len(content))
-    usage = life.ask(drive_ops.Check())
-    assert isinstance(usage, drive_ops.Usage) and usage.scrub.started_s > 0, (
-        "all else is for the scrub"
+    usage = run.ask(drive_ops.HealthCheck())
+    assert isinstance(usage, drive_ops.DriveUsage) and usage.scrub.started_s > 0, (
+        "a scrub checks the remaining files"
     )
-    life.end()
+    run.end()
 
 
 def test_a_device_that_still_fails_is_not_opened(
     tmp_path: Path, arena: mmap.mmap, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
-    witness = AckRecord()
-    life = Life(tmp_path, arena, witness)
-    assert isinstance(life.ask(drive_ops.Read(KEY)), drive_ops.State)
-    life.end()
-    witness.doubt()
+    acks = AckRecord()
+    run = ServerRun(tmp_path, arena, acks)
+    assert isinstance(run.ask(drive_ops.Read(KEY)), drive_ops.KeyState)
+    run.end()
+    acks.doubt()
 
     def broken(*_: int) -> None:
         raise OSError(5, "Input/output error")
 
     monkeypatch.setattr(os, "posix_fadvise", broken)
-    life = Life(tmp_path, arena, witness)
-    reply = life.ask(drive_ops.Read(KEY))
+    run = ServerRun(tmp_path, arena, acks)
+    reply = run.ask(drive_ops.Read(KEY))
     assert isinstance(reply, drive_ops.Failed) and "Input/output" in reply.detail
-    life.end()
+    run.end()
     monkeypatch.undo()
-    life = Life(tmp_path, arena, witness)
-    assert isinstance(life.ask(drive_ops.Read(KEY)), drive_ops.State)
-    life.end()
+    run = ServerRun(tmp_path, arena, acks)
+    assert isinstance(run.ask(drive_ops.Read(KEY)), drive_ops.KeyState)
+    run.end()
 
 
 async def test_a_device_that_lost_synced_writes_never_votes_again(tmp_path: Path) -> None:
-    """A catalog of some moments ago lies there: nothing in it is rotten, and it has forgotten an answer."""
+    """The catalog is replaced by an earlier copy, which is intact but misses an acknowledged write."""
     catalog, older = tmp_path / "drive" / "catalog", tmp_path / "older"
-    async with drive_world(tmp_path / "drive") as world:
+    async with running_drive(tmp_path / "drive") as world:
         await world.ask(drive_ops.Commit(KEY, object_record(new_epoch())))
         await world.ended()
         shutil.copytree(catalog, older)
         world.drive.start()
         await world.ask(drive_ops.Commit(OTHER, object_record(new_epoch())))
         await world.crash()
-        assert isinstance(await world.ask(drive_ops.Read(OTHER)), drive_ops.State), (
+        assert isinstance(await world.ask(drive_ops.Read(OTHER)), drive_ops.KeyState), (
             "a crash loses nothing"
         )
         await world.ended()
@@ -188,26 +186,26 @@ async def test_a_device_that_lost_synced_writes_never_votes_again(tmp_path: Path
         world.drive.start()
         reply = await world.ask(drive_ops.Read(KEY))
         assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.ROLLED_BACK
-        assert "forgotten" in reply.detail and "made a new drive" in reply.detail
-    async with drive_world(tmp_path / "drive", formatted=False) as world:
+        assert "lost acknowledged writes" in reply.detail and "rebuilt" in reply.detail
+    async with running_drive(tmp_path / "drive", formatted=False) as world:
         reply = await world.ask(drive_ops.Read(KEY))
-        assert isinstance(reply, drive_ops.Failed) and "forgotten" in reply.detail, (
-            "nor at the next start"
+        assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.ROLLED_BACK, (
+            "also after a restart"
         )
 
 
-def test_a_drive_that_fails_once_more_while_it_is_read_back_is_tried_again(
+def test_failed_recheck_is_retried(
     tmp_path: Path, arena: mmap.mmap, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By the same process: nobody starts another one for a read that failed."""
+    """The same process must retry, because a failed read causes no restart."""
     (tmp_path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
-    witness = AckRecord()
-    life = Life(tmp_path, arena, witness)
-    stage(life, arena, shard_file())
+    acks = AckRecord()
+    run = ServerRun(tmp_path, arena, acks)
+    stage(run, arena, shard_file())
     epoch = new_epoch(1)
-    life.ask(drive_ops.Commit(KEY, object_record(epoch, data=(DATA,))))
-    life.end()
-    witness.doubt()
+    run.ask(drive_ops.Commit(KEY, object_record(epoch, data=(DATA,))))
+    run.end()
+    acks.doubt()
 
     get, failures = Engine.get, [DriveError(DriveFault.IO, "catalog get: Input/output error")]
 
@@ -217,16 +215,16 @@ def test_a_drive_that_fails_once_more_while_it_is_read_back_is_tried_again(
         return get(engine, row)
 
     monkeypatch.setattr(Engine, "get", once)
-    life = Life(tmp_path, arena, witness)
-    assert isinstance(life.ask(drive_ops.Read(KEY)), drive_ops.Failed) and not failures
-    assert isinstance(life.ask(drive_ops.Check()), drive_ops.Usage)
-    assert isinstance(life.ask(drive_ops.Read(KEY)), drive_ops.State) and not witness.doubted
-    life.end()
+    run = ServerRun(tmp_path, arena, acks)
+    assert isinstance(run.ask(drive_ops.Read(KEY)), drive_ops.Failed) and not failures
+    assert isinstance(run.ask(drive_ops.HealthCheck()), drive_ops.DriveUsage)
+    assert isinstance(run.ask(drive_ops.Read(KEY)), drive_ops.KeyState) and not acks.doubted
+    run.end()
 
 
 @pytest.mark.parametrize("name", ["000013.log", "MANIFEST-000010"])
 @pytest.mark.parametrize("on_the_device", [False, True])
-def test_an_unreadable_end_of_a_log_goes_only_where_no_device_has_it(
+def test_unreadable_log_tail_is_truncated_only_if_unallocated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, on_the_device: bool
 ) -> None:
     synced, tail = b"s" * 8192, b"t" * 5000

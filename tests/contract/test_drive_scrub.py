@@ -1,4 +1,4 @@
-"""The scrub's verbs on a real drive: rot is found a piece at a time, progress is kept, rotten files are set aside."""
+"""Tests scrub operations on a real drive: chunked verification, saved progress and quarantine."""
 
 from __future__ import annotations
 
@@ -11,7 +11,13 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
-from tests.contract.drive_world import World, drive_world, fault, new_epoch, object_record
+from tests.contract.drive_harness import (
+    DriveHarness,
+    fault,
+    new_epoch,
+    object_record,
+    running_drive,
+)
 
 KEY = b"bucket\0key"
 DATA = b"d" * 16
@@ -19,7 +25,7 @@ LAYOUT = StripeLayout(80 * KIB, 2, 16 * KIB)
 
 
 def shard_file() -> bytes:
-    """Five blocks of 8 KiB."""
+    """Returns a shard file with five blocks of 8 KiB."""
     header = frame.ShardHeader.of(LAYOUT, data_id=DATA, shard=1, n=4).encode()
     parts = [header]
     for block in range(LAYOUT.stripes):
@@ -29,18 +35,18 @@ def shard_file() -> bytes:
     return b"".join(parts)
 
 
-def set_aside(path: Path) -> list[bytes]:
+def quarantined(path: Path) -> list[bytes]:
     found = [each for each in path.rglob(DATA.hex()) if layout.QUARANTINE in each.parts]
     return [each.read_bytes() for each in found]
 
 
-async def scan(world: World, block: int, size: int) -> drive_ops.Reply:
+async def scan(world: DriveHarness, block: int, size: int) -> drive_ops.Reply:
     return await world.ask(drive_ops.ShardScan(DATA, size, block, 16 * KIB))
 
 
-async def test_a_file_is_verified_piece_by_piece_and_set_aside_when_rebuilt(tmp_path: Path) -> None:
+async def test_file_is_verified_in_chunks_and_quarantined_when_repaired(tmp_path: Path) -> None:
     content = shard_file()
-    async with drive_world(tmp_path) as world:
+    async with running_drive(tmp_path) as world:
         await world.stage(DATA, content)
         epoch = new_epoch(1)
         record = object_record(epoch, ep.ZERO, data=(DATA,))
@@ -57,9 +63,9 @@ async def test_a_file_is_verified_piece_by_piece_and_set_aside_when_rebuilt(tmp_
         page = await world.ask(drive_ops.Scrub(b"", 1, 1))
         assert isinstance(page, drive_ops.ScrubPage) and not page.faults
         assert page.files == ((KEY, epoch, DATA, len(content)),) and page.next_after == b""
-        rotten = bytearray(content)
-        rotten[-1] ^= 1
-        world.file(DATA).write_bytes(bytes(rotten))
+        corrupt = bytearray(content)
+        corrupt[-1] ^= 1
+        world.file(DATA).write_bytes(bytes(corrupt))
         assert isinstance(await scan(world, 0, len(content)), drive_ops.ShardScanned), (
             "not there yet"
         )
@@ -67,17 +73,17 @@ async def test_a_file_is_verified_piece_by_piece_and_set_aside_when_rebuilt(tmp_
         assert fault(await scan(world, 0, len(content) + 1)) == DriveFault.CORRUPT
         await world.stage(DATA, content)
         assert world.file(DATA).read_bytes() == content
-        assert set_aside(tmp_path) == [bytes(rotten)], "the rotten one is not deleted"
+        assert quarantined(tmp_path) == [bytes(corrupt)], "the corrupt file is kept"
         world.file(DATA).unlink()
         assert fault(await scan(world, 0, len(content))) == DriveFault.NOT_FOUND
 
 
 async def test_progress_outlives_a_restart(tmp_path: Path) -> None:
     state = drive_ops.ScrubState(b"bucket\0k", 5.0, 3.0, 7, 8, 1)
-    async with drive_world(tmp_path) as world:
-        assert await world.ask(drive_ops.ScrubMark(state)) == drive_ops.Done()
-        usage = await world.ask(drive_ops.Check())
-        assert isinstance(usage, drive_ops.Usage) and usage.scrub == state
-    async with drive_world(tmp_path) as world:
-        usage = await world.ask(drive_ops.Check())
-        assert isinstance(usage, drive_ops.Usage) and usage.scrub == state
+    async with running_drive(tmp_path) as world:
+        assert await world.ask(drive_ops.SaveScrubState(state)) == drive_ops.Done()
+        usage = await world.ask(drive_ops.HealthCheck())
+        assert isinstance(usage, drive_ops.DriveUsage) and usage.scrub == state
+    async with running_drive(tmp_path) as world:
+        usage = await world.ask(drive_ops.HealthCheck())
+        assert isinstance(usage, drive_ops.DriveUsage) and usage.scrub == state

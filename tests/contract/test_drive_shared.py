@@ -1,4 +1,4 @@
-"""A drive's process that a node and its workers use beside each other."""
+"""Tests a drive process that a node's main process and its workers use concurrently."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from node.runtime.arena import Arena
 from node.runtime.drive_client import SharedDrive
 from node.storage_engine.message_reader import HEAD
 from node.storage_engine.worker_handoff import ARENA_SHIFT
-from tests.contract.drive_world import (
+from tests.contract.drive_harness import (
     DRIVE,
     LONG_S,
     SETTINGS,
-    World,
-    drive_world,
+    DriveHarness,
     fault,
     new_epoch,
     object_record,
+    running_drive,
 )
 from tests.fakes.waiting import until
 
@@ -35,10 +35,10 @@ ARENA_BYTES = 1 << 20
 SHARED = replace(SETTINGS, shared=True)
 
 
-class Caller(World):
-    """A worker's end: the same questions over a connection and with an arena of its own."""
+class Caller(DriveHarness):
+    """A worker's client for the drive, with its own connection and arena."""
 
-    def __init__(self, node: World, number: int) -> None:
+    def __init__(self, node: DriveHarness, number: int) -> None:
         self.path = node.path
         self.node, self.number = node, number
         self.arena = Arena(ARENA_BYTES, owner=number)
@@ -52,8 +52,10 @@ class Caller(World):
 
 
 @asynccontextmanager
-async def crew(path: Path, count: int = 2) -> AsyncIterator[tuple[World, list[Caller]]]:
-    async with drive_world(path, settings=SHARED) as node:
+async def shared_drive(
+    path: Path, count: int = 2
+) -> AsyncIterator[tuple[DriveHarness, list[Caller]]]:
+    async with running_drive(path, settings=SHARED) as node:
         callers = [Caller(node, number) for number in range(1, count + 1)]
         for caller in callers:
             caller.connect()
@@ -65,29 +67,29 @@ async def crew(path: Path, count: int = 2) -> AsyncIterator[tuple[World, list[Ca
                 caller.arena.close()
 
 
-async def test_all_callers_meet_one_drive_with_an_arena_each(tmp_path: Path) -> None:
-    async with crew(tmp_path / "d") as (node, callers):
-        everybody = [node, *callers]
-        ids = [os.urandom(16) for _ in everybody]
-        contents = [os.urandom(3000 + number) for number in range(len(everybody))]
+async def test_callers_share_one_drive_with_separate_arenas(tmp_path: Path) -> None:
+    async with shared_drive(tmp_path / "d") as (node, callers):
+        all_callers = [node, *callers]
+        ids = [os.urandom(16) for _ in all_callers]
+        contents = [os.urandom(3000 + number) for number in range(len(all_callers))]
         staged = await asyncio.gather(
-            *(each.stage(*what) for each, *what in zip(everybody, ids, contents, strict=True))
+            *(each.stage(*what) for each, *what in zip(all_callers, ids, contents, strict=True))
         )
-        assert staged == [[drive_ops.Done()] * 3] * len(everybody)
-        for reader in everybody:
+        assert staged == [[drive_ops.Done()] * 3] * len(all_callers)
+        for reader in all_callers:
             found = [
                 await reader.read(each, len(data)) for each, data in zip(ids, contents, strict=True)
             ]
             assert found == contents
         commit = drive_ops.Commit(b"bucket\0key", object_record(of := new_epoch()), b"abc", 0)
-        assert await callers[0].ask(commit) == drive_ops.Committed(True, of)
-        for reader in everybody:
+        assert await callers[0].ask(commit) == drive_ops.CommitVote(True, of)
+        for reader in all_callers:
             state = await reader.ask(drive_ops.Read(b"bucket\0key"))
-            assert isinstance(state, drive_ops.State) and state.highest == of
+            assert isinstance(state, drive_ops.KeyState) and state.highest == of
 
 
-async def test_a_worker_that_ends_takes_nothing_from_the_others(tmp_path: Path) -> None:
-    async with crew(tmp_path / "d") as (node, (gone, stays)):
+async def test_worker_exit_does_not_affect_other_callers(tmp_path: Path) -> None:
+    async with shared_drive(tmp_path / "d") as (node, (gone, stays)):
         data_id, content = os.urandom(16), os.urandom(5000)
         await gone.stage(data_id, content)
         unfinished = os.urandom(16)
@@ -96,7 +98,7 @@ async def test_a_worker_that_ends_takes_nothing_from_the_others(tmp_path: Path) 
         gone.drive.stop()
         await node.gone(unfinished)
         assert await stays.read(data_id, len(content)) == content
-        # Memory of a worker that is gone is nobody's: not even a late verb may name it.
+        # The arena of an exited worker is invalid, even for a late operation.
         stray = drive_ops.ShardRead(data_id, 0, 100, gone.number << ARENA_SHIFT)
 
         async def refused() -> bool:
@@ -109,40 +111,40 @@ async def test_a_worker_that_ends_takes_nothing_from_the_others(tmp_path: Path) 
         assert fault(await node.ask(drive_ops.ShardRead(data_id, 0, 100, 9 << ARENA_SHIFT)))
 
 
-async def test_a_worker_is_connected_to_the_next_process_too(tmp_path: Path) -> None:
-    async with crew(tmp_path / "d", 1) as (node, (worker,)):
+async def test_worker_reconnects_after_a_drive_restart(tmp_path: Path) -> None:
+    async with shared_drive(tmp_path / "d", 1) as (node, (worker,)):
         node.drive.on_start = worker.connect
         await node.crash()
         await until(lambda: worker.drive.running)
         await node.pass_rollback_check()
-        assert isinstance(await worker.ask(drive_ops.Read(b"bucket\0key")), drive_ops.State)
+        assert isinstance(await worker.ask(drive_ops.Read(b"bucket\0key")), drive_ops.KeyState)
 
 
-async def test_a_worker_that_takes_no_answers_is_cut_off(tmp_path: Path) -> None:
-    """The others wait for it for a moment, not for ever."""
-    async with crew(tmp_path / "d") as (node, (hung, well)):
+async def test_worker_that_reads_no_responses_is_disconnected(tmp_path: Path) -> None:
+    """The other callers wait for it only briefly."""
+    async with shared_drive(tmp_path / "d") as (node, (hung, well)):
         data = object_record(of := new_epoch())
         shard = os.urandom(100_000)
         commit = drive_ops.Commit(b"bucket\0key", data, shard, 0)
-        assert await node.ask(commit) == drive_ops.Committed(True, of)
+        assert await node.ask(commit) == drive_ops.CommitVote(True, of)
         unread = node.drive.connect(3, hung.arena.descriptor, ARENA_BYTES)
         assert unread is not None
         read = DRIVE + drive_ops.encode(drive_ops.Read(b"bucket\0key", True))
         unread.sendall((HEAD.pack(len(read) + 4, 0) + read) * 64)
-        await until(lambda: select.select([unread], [], [], 0)[0])  # the drive has begun to answer
+        await until(lambda: select.select([unread], [], [], 0)[0])  # the drive is responding
         state = await well.ask(drive_ops.Read(b"bucket\0key"))
-        assert isinstance(state, drive_ops.State) and state.highest == of
-        hung.drive.attach(unread)  # it reads again
+        assert isinstance(state, drive_ops.KeyState) and state.highest == of
+        hung.drive.attach(unread)  # the worker resumes reading
         with pytest.raises(TargetFailed):
             await hung.drive.submit(read)
         assert not hung.drive.running
         with pytest.raises(Exception, match="not running"):
-            await hung.drive.submit(DRIVE + drive_ops.encode(drive_ops.Check()))
+            await hung.drive.submit(DRIVE + drive_ops.encode(drive_ops.HealthCheck()))
 
 
-async def test_checks_of_all_callers_find_the_drive_well(tmp_path: Path) -> None:
-    """A check writes and reads back: two of them at once would take each other's bytes for a fault."""
-    async with crew(tmp_path / "d") as (node, callers):
+async def test_concurrent_health_checks_all_pass(tmp_path: Path) -> None:
+    """A check writes and reads back, so two overlapping checks could mistake each other's data for a fault."""
+    async with shared_drive(tmp_path / "d") as (node, callers):
         for _ in range(20):
-            asked = [each.ask(drive_ops.Check()) for each in (node, *callers, node)]
-            assert {type(reply) for reply in await asyncio.gather(*asked)} == {drive_ops.Usage}
+            asked = [each.ask(drive_ops.HealthCheck()) for each in (node, *callers, node)]
+            assert {type(reply) for reply in await asyncio.gather(*asked)} == {drive_ops.DriveUsage}

@@ -1,4 +1,4 @@
-"""TLS on the sockets: clients get the same bytes as without, strangers are not let in, renewed files are taken."""
+"""Tests TLS on client and peer sockets: data integrity, peer authentication and certificate renewal."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
 DATA = hashlib.shake_128(b"tls").digest(9_000_001)
 
 
-def test_clients_get_the_same_bytes(tmp_path: Path) -> None:
+def test_s3_round_trip_over_tls(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     certificates = Certificates(authority.files())
     with listening(S3TestServer(), certificates.context) as world:
@@ -45,7 +45,7 @@ def test_clients_get_the_same_bytes(tmp_path: Path) -> None:
         s3.put_object(Bucket="secure", Key="k", Body=DATA)
         stream = s3.get_object(Bucket="secure", Key="k")["Body"]
         found = stream.read(100_000)
-        time.sleep(0.3)  # the server's buffers are used again while this client takes its time
+        time.sleep(0.3)  # the server reuses its buffers while the client is slow
         assert found + stream.read() == DATA
         with socket.create_connection(("127.0.0.1", world.port), 5) as plain:
             plain.sendall(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
@@ -63,12 +63,12 @@ async def test_a_renewed_certificate_needs_no_restart(tmp_path: Path) -> None:
     assert await certificates.renew()
     assert certificates.material.expires_s > before.expires_s + 7 * 86400
     authority.spoil(files.key)
-    with pytest.raises(ConfigError, match="does not fit"):
+    with pytest.raises(ConfigError, match="does not match"):
         await certificates.renew()
     assert certificates.material.key.startswith(b"-----BEGIN")
 
 
-async def test_a_mount_that_does_not_answer_holds_one_read_and_no_certificate(
+async def test_hung_mount_blocks_one_thread_and_keeps_the_certificate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(files, "FILE_READ_TIMEOUT_S", 0.05)
@@ -77,10 +77,10 @@ async def test_a_mount_that_does_not_answer_holds_one_read_and_no_certificate(
     threads = []
     with hung(certificates.files.certificate) as answer:
         for _ in range(3):
-            with pytest.raises(ConfigError, match="no answer"):
+            with pytest.raises(ConfigError, match="timed out"):
                 await certificates.renew()
             threads.append(threading.active_count())
-        assert len(set(threads)) == 1, "each look holds another thread"
+        assert len(set(threads)) == 1, "each attempt blocks another thread"
         answer(used.certificate)
     monkeypatch.undo()
     assert not await certificates.renew(), "the same read has ended, and nothing is new"
@@ -89,14 +89,14 @@ async def test_a_mount_that_does_not_answer_holds_one_read_and_no_certificate(
 
 @contextmanager
 def hung(path: str) -> Iterator[Callable[[bytes], object]]:
-    """In place of a file one whose readers wait until it gives its answer."""
+    """Replaces a file with a FIFO, so that readers block until the yielded function is called."""
     os.unlink(path)
     os.mkfifo(path)
     with open(path, "r+b", buffering=0) as pipe:
         yield pipe.write
 
 
-def test_files_that_cannot_be_used_are_named(tmp_path: Path) -> None:
+def test_error_names_the_unusable_file(tmp_path: Path) -> None:
     files = Authority(tmp_path).files()
     for wrong in (
         TlsFiles(certificate=str(tmp_path / "none"), key=files.key),
@@ -107,7 +107,7 @@ def test_files_that_cannot_be_used_are_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_files_may_be_saved_by_any_editor(tmp_path: Path, encoding: str) -> None:
+def test_pem_files_may_use_any_common_encoding(tmp_path: Path, encoding: str) -> None:
     files = Authority(tmp_path).files()
     plain = Certificates(files).material
     for path in (files.certificate, files.key, files.ca or ""):
@@ -116,11 +116,11 @@ def test_files_may_be_saved_by_any_editor(tmp_path: Path, encoding: str) -> None
     assert Certificates(files).material == plain
     Path(files.key).write_bytes(
         "für uns\n".encode("latin-1") + plain.key
-    )  # remarks are nobody's business
+    )  # text outside the PEM block is ignored
     Certificates(files)
 
 
-async def test_only_nodes_with_a_certificate_of_the_authority_get_a_link(tmp_path: Path) -> None:
+async def test_link_requires_certificate_from_the_ca(tmp_path: Path) -> None:
     mine = Certificates(Authority(tmp_path).files())
     stranger = Certificates(Authority(tmp_path, "another").files("stranger"))
 

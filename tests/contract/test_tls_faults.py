@@ -1,4 +1,4 @@
-"""Certificates that keep nodes apart are named, with what they lack: gRPC says "Socket closed" for each of them."""
+"""Tests the diagnosis of unusable peer certificates. gRPC reports only "Socket closed" for all of them."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from node.runtime.tls_diagnosis import fault_between, own_fault
 from tests.fakes.authority import DAY, Authority
 
 SERVER, CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
-WHAT_IS_WRONG = {
+EXPECTED_FAULTS = {
     "fine": ("", ""),
     "both uses": ("", ""),
-    "no clientAuth": ("lacks clientAuth", ""),  # which a server needs not
+    "no clientAuth": ("lacks clientAuth", ""),  # a server does not need it
     "no serverAuth": ("lacks serverAuth", "lacks serverAuth"),
     "expired": ("expired", "expired"),
     "another host": ("is not for 127.0.0.1", "is not for 127.0.0.1"),
@@ -47,23 +47,23 @@ async def no_streams(_kind: str, stream: Any) -> None:
     await stream.receive()
 
 
-@pytest.mark.parametrize("kind", WHAT_IS_WRONG)
-async def test_what_a_certificate_lacks_is_said(tmp_path: Path, kind: str) -> None:
+@pytest.mark.parametrize("kind", EXPECTED_FAULTS)
+async def test_certificate_fault_is_diagnosed(tmp_path: Path, kind: str) -> None:
     authority = Authority(tmp_path)
     files = certificate(kind, authority, tmp_path)
-    by_its_node, by_a_peer = WHAT_IS_WRONG[kind]
-    said = own_fault(Certificates(files), "127.0.0.1")
-    assert by_its_node in said and bool(said) == bool(by_its_node)
+    by_its_node, by_a_peer = EXPECTED_FAULTS[kind]
+    fault = own_fault(Certificates(files), "127.0.0.1")
+    assert by_its_node in fault and bool(fault) == bool(by_its_node)
     server = GrpcServer(no_streams, lambda beat: beat, Certificates(files))
     port = await server.start("127.0.0.1", 0)
     try:
-        said = await fault_between(Certificates(authority.files("mine")), f"127.0.0.1:{port}")
-        assert by_a_peer in said and bool(said) == bool(by_a_peer)
+        fault = await fault_between(Certificates(authority.files("mine")), f"127.0.0.1:{port}")
+        assert by_a_peer in fault and bool(fault) == bool(by_a_peer)
     finally:
         await server.stop()
 
 
-async def test_a_peer_that_refuses_this_nodes_certificate_is_told_from_one_that_is_away(
+async def test_rejected_certificate_is_distinguished_from_offline_peer(
     tmp_path: Path,
 ) -> None:
     authority = Authority(tmp_path)
@@ -71,18 +71,18 @@ async def test_a_peer_that_refuses_this_nodes_certificate_is_told_from_one_that_
     port = await server.start("127.0.0.1", 0)
     refused = Certificates(authority.files("refused", uses=[SERVER]))
     try:
-        said = await fault_between(refused, f"127.0.0.1:{port}")
-        assert "does not accept this node's certificate" in said
+        fault = await fault_between(refused, f"127.0.0.1:{port}")
+        assert "does not accept this node's certificate" in fault
     finally:
         await server.stop()
     assert await fault_between(refused, f"127.0.0.1:{port}") == ""
 
 
-async def test_a_peer_without_tls_is_named(tmp_path: Path) -> None:
+async def test_peer_without_tls_is_diagnosed(tmp_path: Path) -> None:
     server = GrpcServer(no_streams, lambda beat: beat)
     port = await server.start("127.0.0.1", 0)
     try:
-        said = await fault_between(Certificates(Authority(tmp_path).files()), f"127.0.0.1:{port}")
-        assert "without TLS" in said
+        fault = await fault_between(Certificates(Authority(tmp_path).files()), f"127.0.0.1:{port}")
+        assert "not use TLS" in fault
     finally:
         await server.stop()

@@ -1,4 +1,4 @@
-"""A node that takes renewed certificates while peers connect, and while handshakes break off, does not die of it."""
+"""Tests certificate renewal while peers connect and handshakes are aborted."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ KNOCKERS = 5
 
 
 def hello() -> bytes:
-    """The first message of a handshake."""
+    """Returns a TLS ClientHello."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.set_alpn_protocols(["h2"])
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -39,11 +39,11 @@ def hello() -> bytes:
 
 
 def knock(port: int, until: float, pause_s: float = 0.0) -> None:
-    """Handshakes that end after the server's first word, as those of clients that lose their patience."""
+    """Starts handshakes and aborts each after the server's first byte, as clients that time out do."""
     first = hello()
     while time.monotonic() < until:
         with (
-            contextlib.suppress(OSError),  # a server that died is found by who started it
+            contextlib.suppress(OSError),  # the test detects a crashed server
             socket.create_connection(("127.0.0.1", port), 20) as connection,
         ):
             connection.sendall(first)
@@ -57,7 +57,7 @@ async def echo(_kind: str, stream: Any) -> None:
 
 
 def shown(port: int) -> str:
-    """The certificate that a server shows, in PEM form."""
+    """Returns the server's certificate in PEM form."""
     return ssl.get_server_certificate(("127.0.0.1", port), timeout=5)
 
 
@@ -73,7 +73,7 @@ def listener(tmp_path: Path) -> Iterator[subprocess.Popen[str]]:
         process.kill()
 
 
-async def test_no_handshake_ends_a_process_that_renews_its_certificate(
+async def test_renewal_during_handshakes_does_not_crash_the_process(
     tmp_path: Path, listener: subprocess.Popen[str]
 ) -> None:
     assert listener.stdout is not None
@@ -108,7 +108,7 @@ async def test_no_handshake_ends_a_process_that_renews_its_certificate(
 async def test_grpc_is_given_certificates_once_for_each_renewal(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each time it replaces, and frees, what handshakes on other threads may be about to use."""
+    """Each update frees certificates that handshakes on other threads may be about to use."""
     monkeypatch.setattr(grpc_tls, "KEPT_S", 0.01)
     given: list[object] = []
     make = grpc.ssl_server_certificate_configuration
@@ -133,7 +133,7 @@ async def test_grpc_is_given_certificates_once_for_each_renewal(
         await server.stop()
 
 
-async def test_peers_see_a_renewed_certificate_and_links_that_stand_go_on(
+async def test_peers_see_the_renewed_certificate_and_open_links_continue(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(grpc_tls, "KEPT_S", 0.01)

@@ -1,4 +1,4 @@
-"""Calls between two peer layers over real gRPC: answers, errors, batches, and every way to lose a peer."""
+"""Tests peer calls over real gRPC: responses, errors, batching and peer failures."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from node.rpc.errors import STALE_INCARNATION, UNKNOWN_NODE, WRONG_SECRET, WRONG
 from node.rpc.link import LinkState
 from node.rpc.methods import Lane, Method
 from node.runtime.grpc_wire import GrpcConnection, GrpcStream, GrpcWire
-from tests.contract.wire_world import (
+from tests.contract.wire_harness import (
     CLOCK,
     RNG,
     Callee,
@@ -41,7 +41,7 @@ from tests.contract.wire_world import (
 from tests.fakes.waiting import until
 
 
-async def test_a_call_brings_the_handlers_answer_whatever_kind_it_is() -> None:
+async def test_handlers_may_return_bytes_futures_or_coroutines() -> None:
     loop = asyncio.get_running_loop()
 
     def soon(_context: PeerContext, payload: bytes) -> asyncio.Future[bytes]:
@@ -65,7 +65,7 @@ async def test_a_call_brings_the_handlers_answer_whatever_kind_it_is() -> None:
         assert await peers.call(callee.name, Method.INFO, b"x", deadline=within(5)) == b"later x"
 
 
-async def test_the_context_says_who_asks_and_how_long_it_will_wait() -> None:
+async def test_context_carries_caller_and_deadline() -> None:
     seen: list[PeerContext] = []
 
     def note(context: PeerContext, _payload: bytes) -> bytes:
@@ -95,7 +95,7 @@ async def test_the_context_says_who_asks_and_how_long_it_will_wait() -> None:
         (NoSuchKey("odd \udcff path"), NoSuchKey, "odd \\udcff path"),
     ],
 )
-async def test_a_handlers_error_keeps_its_class_and_breaks_nothing(
+async def test_handler_error_keeps_its_class_and_the_link_stays_usable(
     raised: Exception, cls: type[Exception], text: str
 ) -> None:
     def fail(_context: PeerContext, _payload: bytes) -> bytes:
@@ -105,7 +105,7 @@ async def test_a_handlers_error_keeps_its_class_and_breaks_nothing(
         listening(Callee(handlers={Method.DRIVE_OPS: fail, Method.FINISH: echo})) as callee,
         caller(callee.name) as peers,
     ):
-        for _ in range(5):  # more than a breaker would bear if it were the peer's sickness
+        for _ in range(5):  # enough to open the breaker if these counted as peer failures
             with pytest.raises(cls) as caught:
                 await peers.call(callee.name, Method.DRIVE_OPS, b"", deadline=within(5))
             assert type(caught.value) is cls and text in str(caught.value)
@@ -113,7 +113,7 @@ async def test_a_handlers_error_keeps_its_class_and_breaks_nothing(
         assert await peers.call(callee.name, Method.FINISH, b"y", deadline=within(5)) == b"y"
 
 
-async def test_an_unknown_method_is_an_answer() -> None:
+async def test_unknown_method_fails_without_closing_the_link() -> None:
     async with listening(Callee()) as callee, caller(callee.name) as peers:
         with pytest.raises(TargetFailed, match="no handler"):
             await peers.call(callee.name, Method.ADMIN, b"", deadline=within(5))
@@ -140,7 +140,7 @@ class CountingWire(GrpcWire):
         return Connection(peer, lane)
 
 
-async def test_calls_that_wait_travel_together() -> None:
+async def test_queued_calls_are_batched() -> None:
     wire = CountingWire()
     async with (
         listening(Callee(handlers={Method.DRIVE_OPS: echo})) as callee,
@@ -155,19 +155,19 @@ async def test_calls_that_wait_travel_together() -> None:
         assert wire.frames <= 3
 
 
-async def test_a_tell_arrives_and_wants_nothing_back() -> None:
-    told: list[bytes] = []
+async def test_one_way_message_is_delivered() -> None:
+    received: list[bytes] = []
 
-    def hear(_context: PeerContext, payload: bytes) -> bytes:
-        told.append(payload)
-        return b"nobody hears this"
+    def receive(_context: PeerContext, payload: bytes) -> bytes:
+        received.append(payload)
+        return b"ignored"
 
     async with (
-        listening(Callee(handlers={Method.FINISH: hear})) as callee,
+        listening(Callee(handlers={Method.FINISH: receive})) as callee,
         caller(callee.name) as peers,
     ):
         peers.notify(callee.name, Method.FINISH, b"news")
-        await until(lambda: told == [b"news"])
+        await until(lambda: received == [b"news"])
 
 
 async def test_large_payloads_pass_both_ways() -> None:
@@ -182,8 +182,8 @@ async def test_large_payloads_pass_both_ways() -> None:
         assert await asyncio.gather(*calls) == [big] * 3
 
 
-# ---- losing a peer ---------------------------------------------------------------------------------------
-async def test_a_handler_that_never_answers_costs_its_bound_and_not_the_link() -> None:
+# ---- peer failures -------------------------------------------------------------------------------
+async def test_hung_handler_times_out_and_the_link_stays_usable() -> None:
     async def never(_context: PeerContext, _payload: bytes) -> bytes:
         await asyncio.Event().wait()
         raise AssertionError
@@ -199,7 +199,7 @@ async def test_a_handler_that_never_answers_costs_its_bound_and_not_the_link() -
 
 @contextlib.asynccontextmanager
 async def silent_listener() -> AsyncIterator[str]:
-    """Accepts connections and says nothing, for ever."""
+    """Accepts connections and never responds."""
     kept: list[asyncio.StreamWriter] = []
 
     async def accept(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -214,7 +214,7 @@ async def silent_listener() -> AsyncIterator[str]:
         server.close()
 
 
-async def test_a_peer_that_accepts_and_never_answers_is_bounded_then_refused() -> None:
+async def test_unresponsive_peer_times_out_until_the_breaker_opens() -> None:
     guard = Guard(CLOCK, RNG)
     async with silent_listener() as name, caller(name, linked=False, guard=guard) as peers:
         target = guard.target("peer", name, Lane.LOCK)
@@ -227,7 +227,7 @@ async def test_a_peer_that_accepts_and_never_answers_is_bounded_then_refused() -
 
 
 @pytest.mark.parametrize("lane", [Lane.LOCK, Lane.BULK])
-async def test_a_breaker_that_nobody_asks_is_closed_by_a_probe_of_its_own(lane: Lane) -> None:
+async def test_idle_breaker_is_closed_by_a_probe(lane: Lane) -> None:
     guard = Guard(CLOCK, RNG)
     async with listening(Callee()) as callee, caller(callee.name, guard=guard) as peers:
         target = guard.target("peer", callee.name, lane)
@@ -242,7 +242,7 @@ async def test_a_breaker_that_nobody_asks_is_closed_by_a_probe_of_its_own(lane: 
         await until(heartbeat_closes_it)
 
 
-async def test_while_a_link_is_dialled_the_probes_place_is_for_real_calls() -> None:
+async def test_probe_slot_stays_free_while_the_link_connects() -> None:
     guard = Guard(CLOCK, RNG)
     async with silent_listener() as name, caller(name, linked=False, guard=guard) as peers:
         peers.lost(name)
@@ -253,9 +253,15 @@ async def test_while_a_link_is_dialled_the_probes_place_is_for_real_calls() -> N
         assert not breaker.would_refuse(CLOCK.monotonic())
 
 
-async def test_names_that_do_not_resolve_and_ports_that_refuse_only_fail_calls() -> None:
-    names = ("no-such-host.invalid:1", "127.0.0.1:1")
-    async with caller(*names, linked=False) as peers:
+async def test_unresolvable_names_and_closed_ports_only_fail_calls() -> None:
+    closed = socket.socket()  # bound but not listening, so it refuses connections
+    closed.bind(("127.0.0.1", 0))
+    port = closed.getsockname()[1]
+    # A label of more than 63 characters cannot be encoded, so no DNS query leaves the process.
+    names = (f"{'x' * 64}.invalid:{port}", f"127.0.0.1:{port}")
+    async with contextlib.AsyncExitStack() as stack:
+        stack.enter_context(closed)
+        peers = await stack.enter_async_context(caller(*names, linked=False))
         for name in names:
             with pytest.raises((TargetFailed, DeadlineExceeded, TargetDown)):
                 await peers.call(name, Method.DRIVE_OPS, b"", deadline=within(4))
@@ -266,7 +272,7 @@ async def test_names_that_do_not_resolve_and_ports_that_refuse_only_fail_calls()
 PEER_PROCESS = """
 import asyncio, sys
 from node.rpc.methods import Method
-from tests.contract.wire_world import Callee, echo
+from tests.contract.wire_harness import Callee, echo
 
 async def never(_context, _payload):
     await asyncio.Event().wait()
@@ -289,7 +295,7 @@ async def peer_process(port: int = 0) -> tuple[asyncio.subprocess.Process, int]:
     return process, int(await asyncio.wait_for(process.stdout.readline(), 30))
 
 
-async def test_a_killed_peer_fails_what_waits_at_once_and_is_used_again_when_it_returns() -> None:
+async def test_killed_peer_fails_pending_calls_and_is_used_after_restart() -> None:
     process, port = await peer_process()
     name = f"127.0.0.1:{port}"
     try:
@@ -297,7 +303,7 @@ async def test_a_killed_peer_fails_what_waits_at_once_and_is_used_again_when_it_
             waiting = peers.call(name, Method.COMMIT, b"", deadline=within(30))
             assert await peers.call(name, Method.DRIVE_OPS, b"x", deadline=within(5)) == b"x"
             os.kill(process.pid, signal.SIGKILL)
-            with pytest.raises(TargetFailed):  # and no DeadlineExceeded at the bound of the call
+            with pytest.raises(TargetFailed):  # not DeadlineExceeded
                 await waiting
             await process.wait()
             process, _ = await peer_process(port)
@@ -309,7 +315,7 @@ async def test_a_killed_peer_fails_what_waits_at_once_and_is_used_again_when_it_
         await process.wait()
 
 
-async def test_a_frozen_peer_is_bounded_and_works_on_when_it_thaws() -> None:
+async def test_frozen_peer_times_out_and_is_used_after_it_resumes() -> None:
     process, port = await peer_process()
     name = f"127.0.0.1:{port}"
     try:
@@ -325,7 +331,7 @@ async def test_a_frozen_peer_is_bounded_and_works_on_when_it_thaws() -> None:
         await process.wait()
 
 
-async def test_a_dead_verdict_fails_what_waits_and_a_return_is_used_at_once() -> None:
+async def test_offline_peer_fails_calls_until_it_is_declared_online() -> None:
     async def never(_context: PeerContext, _payload: bytes) -> bytes:
         await asyncio.Event().wait()
         raise AssertionError
@@ -344,7 +350,7 @@ async def test_a_dead_verdict_fails_what_waits_and_a_return_is_used_at_once() ->
                 await each
         with pytest.raises(TargetDown):
             await peers.call(callee.name, Method.DRIVE_OPS, b"", deadline=within(5))
-        # The links stand again soon (the process is alive), but only membership lifts its verdict.
+        # The links reconnect because the process still runs, but only membership can declare the peer online.
         await until(lambda: peers.linked(callee.name))
         with pytest.raises(TargetDown):
             await peers.call(callee.name, Method.DRIVE_OPS, b"", deadline=within(5))
@@ -354,7 +360,7 @@ async def test_a_dead_verdict_fails_what_waits_and_a_return_is_used_at_once() ->
         assert fast.breaker.state is BreakerState.CLOSED
 
 
-# ---- who may call -------------------------------------------------------------------------------------------
+# ---- authentication ------------------------------------------------------------------------------
 async def test_a_wrong_secret_is_a_clear_error_on_both_sides_and_counted() -> None:
     async with (
         listening(Callee(secret=b"another cluster's")) as callee,
@@ -375,14 +381,14 @@ async def test_a_wrong_secret_is_a_clear_error_on_both_sides_and_counted() -> No
 
 async def test_callers_that_are_not_in_the_volume_list_are_refused() -> None:
     async with (
-        listening(Callee(callers=("somebody:1",))) as callee,
+        listening(Callee(callers=("other:1",))) as callee,
         caller(callee.name, linked=False) as peers,
     ):
         await until(lambda: callee.name in peers.troubles())
         assert peers.troubles()[callee.name].reason == UNKNOWN_NODE
 
 
-async def test_a_callee_that_is_somebody_else_is_refused() -> None:
+async def test_callee_with_another_name_is_refused() -> None:
     async with listening(Callee()) as callee:
         alias = f"localhost:{callee.port}"
         async with caller(alias, linked=False) as peers:
@@ -419,30 +425,30 @@ async def test_a_stopped_client_refuses_calls() -> None:
             await peers.call(callee.name, Method.DRIVE_OPS, b"", deadline=within(5))
 
 
-def test_a_server_that_stops_tells_its_peers_and_leaves_nothing_to_the_end_of_the_loop(
+def test_server_stop_closes_links_and_leaves_no_tasks(
     capfd: pytest.CaptureFixture[str],
 ) -> None:
-    """The end of a loop cancels what is left; grpc's tasks print a traceback then."""
+    """Closing a loop cancels the remaining tasks, and cancelled gRPC tasks print a traceback."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         callee = Callee(handlers={Method.DRIVE_OPS: echo})
         await callee.start()
         async with caller(callee.name) as peers:
             assert await peers.call(callee.name, Method.DRIVE_OPS, b"x", deadline=within(5)) == b"x"
             assert callee.server is not None
-            async with asyncio.timeout(60):  # a link is no call to wait for
+            async with asyncio.timeout(60):  # stop must not wait for open links
                 await callee.server.stop(600.0)
             await until(lambda: not peers.linked(callee.name))
             left = [repr(task.get_coro()) for task in asyncio.all_tasks()]
             assert not any("_schedule_rpc_coro" in name for name in left), left
 
-    asyncio.run(story())
+    asyncio.run(scenario())
     out, err = capfd.readouterr()
     assert "Traceback" not in out + err
 
 
-async def test_an_abort_ends_a_first_send_that_waits_for_its_connection() -> None:
-    """Else a link that is dialled anew, as at each start, sits out the whole bound of its handshake."""
+async def test_abort_ends_a_send_that_waits_for_its_connection() -> None:
+    """Otherwise a link that is redialled, as at each start, would wait for the full handshake timeout."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         connection = GrpcWire().dial("{}:{}".format(*silent.getsockname()), Lane.FAST)
         stream = connection.open("frames")

@@ -1,4 +1,4 @@
-"""Two memberships over real heartbeats: up, dead by silence, back, and told apart by their secrets."""
+"""Tests membership over real heartbeats: going online and offline, loop lag and mismatched secrets."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from node.rpc.auth import ClusterKeys, IncarnationTable
 from node.rpc.errors import WRONG_SECRET
 from node.rpc.link import Identity
 from node.runtime.grpc_wire import GrpcHeartbeatSender, GrpcServer
-from tests.contract.wire_world import CLOCK, SECRET
+from tests.contract.wire_harness import CLOCK, SECRET
 from tests.fakes.waiting import until
 
 RULES = DetectorRules(interval_s=0.05)
@@ -34,7 +34,7 @@ class NoLinks:
     def kick(self, peer: str) -> None:
         pass
 
-    def on_life(self, heard: Callable[[str], None]) -> None:
+    def on_life(self, callback: Callable[[str], None]) -> None:
         pass
 
 
@@ -43,7 +43,7 @@ async def no_streams(_kind: str, _stream: object) -> None:
 
 
 class Node:
-    """A port first, so that the two can name each other; then the heartbeats."""
+    """A node that binds its port before it starts heartbeats, so that two nodes can be given each other's names."""
 
     def __init__(self) -> None:
         self.membership: Membership | None = None
@@ -105,7 +105,7 @@ async def test_two_nodes_find_each_other_and_exchange_versions() -> None:
         assert a.membership.alive() == (b.name,)
 
 
-async def test_a_node_that_stops_is_dead_and_one_that_returns_is_up() -> None:
+async def test_stopped_node_goes_offline_and_online_again() -> None:
     async with two_nodes() as (a, b):
         a.begin(b.name)
         b.begin(a.name, incarnation=1)
@@ -132,8 +132,8 @@ async def test_nodes_of_different_secrets_never_count_as_up() -> None:
         assert a.membership.alive() == ()
 
 
-async def test_heartbeats_go_on_and_tell_the_lag_while_the_loop_stands_still() -> None:
-    """The loop of `a` is blocked for a while; `b`, in a thread with a loop of its own, hears its lag."""
+async def test_heartbeats_continue_and_report_lag_while_the_loop_is_blocked() -> None:
+    """The loop of `a` is blocked. `b` runs its own loop on another thread and observes the lag."""
     ready = threading.Event()
     stop = threading.Event()
     lags: list[float] = []
@@ -163,10 +163,10 @@ async def test_heartbeats_go_on_and_tell_the_lag_while_the_loop_stands_still() -
         await until(lambda: a.status(names["b"]) is Status.UP)
         blocked_until = time.monotonic() + 20
         while max(lags, default=0.0) < 0.5 and time.monotonic() < blocked_until:
-            time.sleep(0.05)  # noqa: ASYNC251 - standing still is the point
+            time.sleep(0.05)  # noqa: ASYNC251 - blocks the loop on purpose
         assert max(lags) >= 0.5
         await until(lambda: lags[-1] < 0.3)
-        assert a.status(names["b"]) is Status.UP, "our own standstill is not the peer's silence"
+        assert a.status(names["b"]) is Status.UP, "a blocked local loop is not blamed on the peer"
     finally:
         stop.set()
         await asyncio.to_thread(thread.join, 20)

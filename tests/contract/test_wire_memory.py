@@ -1,4 +1,4 @@
-"""What peers say to each other leaves nothing in memory: links stand for months."""
+"""Tests that peer messages leak no memory, since links stay open for months."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 from node.limits import KIB, MIB
 from node.rpc.methods import Method
 
-from .wire_world import Callee, caller, echo, listening, within
+from .wire_harness import Callee, caller, echo, listening, within
 
 
 def resident_bytes() -> int:
@@ -37,8 +37,8 @@ def test_messages_are_freed_when_they_were_read() -> None:
     asyncio.run(talk(500, os.urandom(512 * KIB)))
 
 
-def test_answers_are_freed_without_the_garbage_collector() -> None:
-    """It runs seldom, and answers may be pages of a megabyte."""
+def test_responses_are_freed_without_the_garbage_collector() -> None:
+    """The collector runs rarely, and a response may be a megabyte."""
     gc.disable()
     try:
         asyncio.run(talk(200, os.urandom(1 * MIB)))

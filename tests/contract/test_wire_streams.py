@@ -1,4 +1,4 @@
-"""Uploads and downloads, over gRPC and past it: whole, refused, stalled, cut off."""
+"""Tests uploads and downloads over gRPC and direct TCP: complete, refused, stalled and aborted."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from node.rpc.client import Peers
 from node.rpc.methods import Lane
 from node.runtime import grpc_wire
 from node.runtime.system import SystemClock
-from tests.contract import wire_world
-from tests.contract.wire_world import CLOCK, RNG, Callee, listening, within
+from tests.contract import wire_harness
+from tests.contract.wire_harness import CLOCK, RNG, Callee, listening, within
 from tests.fakes.waiting import until
 
 MIB = 1 << 20
@@ -32,12 +32,12 @@ Caller = Callable[..., contextlib.AbstractAsyncContextManager[Peers]]
 def caller(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Caller:
     @contextlib.asynccontextmanager
     async def connected(name: str, **options: object) -> AsyncIterator[Peers]:
-        async with wire_world.caller(name, **options) as peers:
+        async with wire_harness.caller(name, **options) as peers:
             if request.param == "past gRPC":
-                await wire_world.find_way_past_grpc(peers, name)
+                await wire_harness.use_direct_streams(peers, name)
             yield peers
 
-    if request.param == "over gRPC":  # as with a node that does not know the question
+    if request.param == "over gRPC":  # like a peer without direct streams
         monkeypatch.setattr(grpc_wire, "BYTES", grpc_wire.SERVICE + "unheard-of")
     return connected
 
@@ -55,14 +55,14 @@ async def stuck(_context: PeerContext, _header: bytes, _data: AsyncIterator[byte
 
 
 @pytest.fixture
-def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Progress bounds of half of the real ones; shorter ones end healthy streams on a busy machine."""
+def short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Halves the progress timeouts. Shorter ones would fail healthy streams on a busy machine."""
     for name in ("upload", "download"):
         row = dataclasses.replace(PEER_METHODS[name], attempt_s=1.5)
         monkeypatch.setitem(PEER_METHODS, name, row)
 
 
-async def test_an_upload_of_8_mib_arrives_whole_and_brings_the_reply(caller: Caller) -> None:
+async def test_upload_of_8_mib_arrives_intact(caller: Caller) -> None:
     parts = [RNG.bytes(MIB) for _ in range(8)]
     async with listening(Callee(upload=take_all)) as callee, caller(callee.name) as peers:
         upload = await peers.open_upload(callee.name, b"header", deadline=within(60))
@@ -74,7 +74,7 @@ async def test_an_upload_of_8_mib_arrives_whole_and_brings_the_reply(caller: Cal
             await upload.send(b"more")
 
 
-async def test_uploads_run_beside_each_other(caller: Caller) -> None:
+async def test_uploads_run_concurrently(caller: Caller) -> None:
     async with listening(Callee(upload=take_all)) as callee, caller(callee.name) as peers:
 
         async def one(number: int) -> None:
@@ -94,7 +94,7 @@ async def test_an_empty_upload_has_a_reply_too(caller: Caller) -> None:
         assert await upload.finish() == hashlib.sha256(b"h").digest()
 
 
-async def test_a_receiver_that_gives_up_in_mid_upload_says_why(caller: Caller) -> None:
+async def test_receiver_error_mid_upload_reaches_the_sender(caller: Caller) -> None:
     async def full(_context: PeerContext, _header: bytes, data: AsyncIterator[bytes]) -> bytes:
         await anext(data)
         raise DriveFailed("no_space", "disk1")
@@ -107,10 +107,10 @@ async def test_a_receiver_that_gives_up_in_mid_upload_says_why(caller: Caller) -
                 while True:
                     await upload.send(bytes(MIB))
         bulk = guard.target("peer", callee.name, Lane.BULK)
-        assert bulk.breaker.state is BreakerState.CLOSED, "the peer answered: it is well"
+        assert bulk.breaker.state is BreakerState.CLOSED, "the peer responded, so it is healthy"
 
 
-@pytest.mark.usefixtures("impatient")
+@pytest.mark.usefixtures("short_timeouts")
 async def test_a_receiver_that_stops_reading_fails_the_upload(caller: Caller) -> None:
     async with listening(Callee(upload=stuck)) as callee, caller(callee.name) as peers:
         upload = await peers.open_upload(callee.name, b"", deadline=within(60))
@@ -122,7 +122,7 @@ async def test_a_receiver_that_stops_reading_fails_the_upload(caller: Caller) ->
 
 @pytest.mark.parametrize("reading", [False, True])
 async def test_an_abort_ends_the_receivers_handler(caller: Caller, reading: bool) -> None:
-    """Also when the handler sits in a read: to gRPC's server a cancelled stream looks like a finished one."""
+    """This includes a handler blocked in a read, where gRPC makes a cancelled stream look like a finished one."""
     began = asyncio.Event()
     ended = asyncio.Event()
     arrived = asyncio.Event()
@@ -140,13 +140,13 @@ async def test_an_abort_ends_the_receivers_handler(caller: Caller, reading: bool
     async with listening(Callee(upload=watch)) as callee, caller(callee.name) as peers:
         upload = await peers.open_upload(callee.name, b"", deadline=within(60))
         await upload.send(b"part")
-        # An abort that overtakes the opening leaves no handler to end.
+        # An abort that overtakes the opening message would leave no handler to end.
         await asyncio.wait_for((arrived if reading else began).wait(), 20)
         upload.abort()
         await asyncio.wait_for(ended.wait(), 20)
 
 
-async def test_a_dead_verdict_cuts_a_transfer_that_stands_still_and_no_other(
+async def test_offline_peer_aborts_only_stalled_transfers(
     caller: Caller,
 ) -> None:
     clock = SystemClock()
@@ -180,8 +180,8 @@ async def test_more_uploads_than_allowed_are_shed(
         await (await peers.open_upload(callee.name, b"", deadline=within(60))).finish()
 
 
-# ---- downloads ----------------------------------------------------------------------------------------------
-async def test_a_download_of_8_mib_arrives_whole(caller: Caller) -> None:
+# ---- downloads -----------------------------------------------------------------------------------
+async def test_download_of_8_mib_arrives_intact(caller: Caller) -> None:
     parts = [RNG.bytes(MIB) for _ in range(8)]
 
     async def give(_context: PeerContext, header: bytes) -> AsyncIterator[bytes]:
@@ -195,7 +195,7 @@ async def test_a_download_of_8_mib_arrives_whole(caller: Caller) -> None:
         assert peers.streams.running["download"] == 0
 
 
-async def test_a_refused_download_keeps_its_class_and_one_that_breaks_is_never_short(
+async def test_download_errors_are_raised_instead_of_truncating(
     caller: Caller,
 ) -> None:
     async def refuse(_context: PeerContext, _header: bytes) -> AsyncIterator[bytes]:
@@ -219,7 +219,7 @@ async def test_a_refused_download_keeps_its_class_and_one_that_breaks_is_never_s
             await anext(download)
 
 
-@pytest.mark.usefixtures("impatient")
+@pytest.mark.usefixtures("short_timeouts")
 async def test_a_sender_that_stalls_fails_the_download(caller: Caller) -> None:
     async def stall(_context: PeerContext, _header: bytes) -> AsyncIterator[bytes]:
         yield b"first"

@@ -1,6 +1,6 @@
-"""A process that listens for peers and renews its certificate again and again: `python -m ... DIRECTORY`.
+"""Runs a peer listener that renews its certificate continuously: `python -m ... DIRECTORY`.
 
-A process of its own, since what it is there to show is that it does not die.
+It is a separate process because the test checks that it does not crash.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ RENEW_EVERY_S = 0.05
 
 async def main(directory: Path) -> None:
     authority = Authority(directory)
-    authority.files("peer")  # for who connects
+    authority.files("peer")  # for the client
     certificates = Certificates(authority.files())
     grpc_tls.KEPT_S = RENEW_EVERY_S
 
@@ -32,7 +32,7 @@ async def main(directory: Path) -> None:
     server = GrpcServer(welcome, lambda beat: beat, certificates)
     port = await server.start("127.0.0.1", 0)
     for renewals in itertools.count():
-        # One line for each: the port, and how many certificates were given up so far.
+        # Print the port and the number of renewals so far.
         print(port, renewals, flush=True)
         authority.files()
         await certificates.renew()

@@ -1,4 +1,4 @@
-"""The arena: slabs, waiters, pins."""
+"""Tests the shared memory arena: slab allocation, waiters and pins."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def soon(seconds: float = 5.0) -> float:
 
 
 @given(st.lists(st.tuples(st.integers(1, 5 * PAGE_BYTES), st.integers(0, 20)), max_size=60))
-def test_slabs_never_overlap_and_everything_comes_back(
+def test_slabs_never_overlap_and_free_space_coalesces(
     script: list[tuple[int, int]],
 ) -> None:
     arena = Arena(32 * PAGE_BYTES)
@@ -37,11 +37,11 @@ def test_slabs_never_overlap_and_everything_comes_back(
     for slab in held:
         slab.release()
     whole = arena.try_alloc(32 * PAGE_BYTES)
-    assert whole is not None and whole.offset == 0, "free runs must melt together again"
+    assert whole is not None and whole.offset == 0, "free ranges must coalesce"
     arena.close()
 
 
-def test_a_pinned_slab_is_not_reused_before_its_last_pin_goes() -> None:
+def test_pinned_slab_is_not_reused_until_unpinned() -> None:
     arena = Arena(2 * PAGE_BYTES)
     slab = arena.try_alloc(2 * PAGE_BYTES)
     assert slab is not None
@@ -73,7 +73,7 @@ async def test_waiters_are_served_in_order_and_a_small_one_does_not_overtake() -
     small = asyncio.create_task(want("small", 1))
     await asyncio.sleep(0)
     first.release()
-    assert arena.try_alloc(1) is None, "who comes now must not overtake those who wait"
+    assert arena.try_alloc(1) is None, "a new request must not overtake waiters"
     second.release()
     (await large).release()
     (await small).release()
@@ -109,7 +109,7 @@ async def test_a_cancelled_waiter_leaks_nothing() -> None:
     late = asyncio.create_task(arena.alloc(1, deadline=soon()))
     await asyncio.sleep(0)
     early.cancel()
-    slab.release()  # given to `early` or not: `late` gets it in the end
+    slab.release()  # `late` must get it even if `early` was served first
     late_slab = await late
     late_slab.release()
     again = asyncio.create_task(arena.alloc(1, deadline=soon()))
@@ -124,25 +124,25 @@ async def test_a_cancelled_waiter_leaks_nothing() -> None:
     arena.close()
 
 
-async def test_peers_find_room_while_clients_have_used_up_theirs() -> None:
+async def test_peers_can_allocate_when_the_client_share_is_exhausted() -> None:
     arena = Arena(16 * PAGE_BYTES)
     mine = [arena.try_alloc(PAGE_BYTES, Share.CLIENT) for _ in range(10)]
     assert (
         all(mine) and arena.try_alloc(PAGE_BYTES, Share.CLIENT) is None
-    )  # ten of sixteen are the clients'
+    )  # clients may use ten of sixteen pages
     waiting = asyncio.ensure_future(arena.alloc(PAGE_BYTES, deadline=soon(), share=Share.CLIENT))
     await asyncio.sleep(0)
     theirs = await arena.alloc(6 * PAGE_BYTES, deadline=soon())
     assert not waiting.done()
     theirs.release()
     await asyncio.sleep(0)
-    assert not waiting.done()  # a peer's room is not a client's
+    assert not waiting.done()  # clients cannot use the peers' share
     assert mine[0] is not None
     mine[0].release()
     assert (await waiting).view.nbytes == PAGE_BYTES
 
 
-async def test_spare_memory_is_bounded_and_keeps_nobody_waiting() -> None:
+async def test_spare_memory_is_limited_and_blocks_no_allocation() -> None:
     arena = Arena(32 * PAGE_BYTES)
     spare = list(iter(lambda: arena.spare(PAGE_BYTES), None))
     assert len(spare) == 8
@@ -150,4 +150,4 @@ async def test_spare_memory_is_bounded_and_keeps_nobody_waiting() -> None:
     assert arena.try_alloc(4 * PAGE_BYTES, Share.PEER), "and peers something"
     for slab in spare:
         slab.release()
-    assert arena.spare(PAGE_BYTES) is None, "there is room, but little"
+    assert arena.spare(PAGE_BYTES) is None, "too little is free"

@@ -5,20 +5,20 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.breaker_story import Storyteller
+from tests.unit.breaker_replay import BreakerReplayer
 
-_STORIES = sorted((Path(__file__).parents[1] / "transcripts" / "breaker").glob("*.txt"))
-
-
-def test_there_are_stories() -> None:
-    assert len(_STORIES) >= 6
+_TRANSCRIPTS = sorted((Path(__file__).parents[1] / "transcripts" / "breaker").glob("*.txt"))
 
 
-@pytest.mark.parametrize("path", _STORIES, ids=lambda path: path.stem)
-def test_story_is_what_the_breaker_does(path: Path) -> None:
-    """HOLDFAST_REWRITE_TRANSCRIPTS=1 writes the files anew; read the difference before you commit it."""
+def test_transcripts_exist() -> None:
+    assert len(_TRANSCRIPTS) >= 6
+
+
+@pytest.mark.parametrize("path", _TRANSCRIPTS, ids=lambda path: path.stem)
+def test_breaker_matches_transcript(path: Path) -> None:
+    """HOLDFAST_REWRITE_TRANSCRIPTS=1 regenerates the files. Review the diff before you commit it."""
     golden = path.read_text()
-    told = Storyteller().replay(golden)
+    replayed = BreakerReplayer().replay(golden)
     if os.environ.get("HOLDFAST_REWRITE_TRANSCRIPTS"):
-        path.write_text(told)
-    assert told == golden
+        path.write_text(replayed)
+    assert replayed == golden

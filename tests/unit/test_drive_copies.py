@@ -1,4 +1,4 @@
-"""A drive gives a new record the inline shard that it holds of another one."""
+"""Tests `CommitCopy`, which gives a new record the inline shard of an existing one."""
 
 import pytest
 
@@ -27,13 +27,13 @@ def shards(keys, key):
 
 
 @pytest.mark.parametrize("size", [20, DRIVE_EMBEDDED_SHARD_BYTES + 1])
-def test_a_copy_outlives_its_source_and_may_be_asked_for_twice(size):
+def test_copy_outlives_its_source_and_is_idempotent(size):
     with drive() as one:
         one.keys.commit(drive_ops.Commit(KEY, inline(WRITTEN), b"s" * size))
         vote, waits_for_a_sync = one.keys.commit(COPY)
         assert vote.accepted and waits_for_a_sync
         one.keys.commit(drive_ops.Commit(KEY, rec.encode(rec.tombstone(DELETED, WRITTEN, 2, 0))))
-        one.keys.decided(drive_ops.Decided(KEY, DELETED))
+        one.keys.decided(drive_ops.MarkCommitted(KEY, DELETED))
         assert one.keys.commit(COPY)[0].accepted
         assert shards(one.keys, KEY) == [b""]
         assert shards(one.keys, KEPT) == [b"s" * size]
@@ -47,7 +47,7 @@ def test_a_copy_outlives_its_source_and_may_be_asked_for_twice(size):
     ],
     ids=["without its shard", "another version"],
 )
-def test_nothing_is_taken_without_the_shard(held):
+def test_copy_fails_without_the_source_shard(held):
     with drive() as one:
         one.keys.repair(held)
         with pytest.raises(DriveError) as refused:
@@ -56,7 +56,7 @@ def test_nothing_is_taken_without_the_shard(held):
         assert shards(one.keys, KEPT) == []
 
 
-def test_a_promise_that_follows_a_copy_holds():
+def test_fence_after_a_copy_is_enforced():
     with drive() as one:
         one.keys.commit(drive_ops.Commit(KEY, inline(WRITTEN), b"shard"))
         one.keys.commit(COPY)

@@ -1,4 +1,4 @@
-"""The catalog's database: what a read costs does not grow with the number of rows."""
+"""Tests the catalog's RocksDB engine: read cost, compaction priority and corruption."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ READS = 200
 
 
 def bytes_read() -> int:
-    """By this process so far, whether they came from the page cache or from a drive."""
+    """Returns the bytes that this process has read, from the page cache or a device."""
     fields = dict(line.split(": ") for line in Path("/proc/self/io").read_text().splitlines())
     return int(fields["rchar"])
 
 
 def row(number: int) -> bytes:
-    return b"r%0500d" % number  # as long keys make a large index of few rows
+    return b"r%0500d" % number  # long keys give a large index with few rows
 
 
 def test_a_read_of_a_large_catalog_fetches_a_few_blocks(
@@ -36,7 +36,7 @@ def test_a_read_of_a_large_catalog_fetches_a_few_blocks(
         engine.write({row(n): os.urandom(4 * KIB) for n in range(first, ROWS, 12)}, {})
     opened[0].compact_range(None, None)
     numbers = range(0, ROWS, ROWS // READS)
-    for wanted in (row, lambda number: row(number) + b"-"):  # those that are there, and others
+    for wanted in (row, lambda number: row(number) + b"-"):  # existing and missing rows
         before = bytes_read()
         for number in numbers:
             assert (engine.get(wanted(number)) is None) == (wanted is not row)
@@ -44,7 +44,7 @@ def test_a_read_of_a_large_catalog_fetches_a_few_blocks(
     engine.close()
 
 
-def test_joining_files_of_the_catalog_gives_way_to_everything_else(tmp_path: Path) -> None:
+def test_compaction_runs_at_low_priority(tmp_path: Path) -> None:
     engine = Engine(str(tmp_path / "catalog"))
     nice: dict[str, set[int]] = {}
     for task in Path("/proc/self/task").iterdir():
@@ -56,8 +56,8 @@ def test_joining_files_of_the_catalog_gives_way_to_everything_else(tmp_path: Pat
     assert nice["rocksdb:high"] == {own}
 
 
-def test_a_walk_says_when_a_block_cannot_be_read(tmp_path: Path) -> None:
-    """It must not end there as if there were no more rows."""
+def test_scan_raises_on_an_unreadable_block(tmp_path: Path) -> None:
+    """The scan must not end as if there were no more rows."""
     folder = tmp_path / "catalog"
     engine = Engine(str(folder))
     engine.write({row(n): os.urandom(KIB) for n in range(1000)}, {})

@@ -1,4 +1,4 @@
-"""The drive gate over a drive that answers when the test says so."""
+"""Tests `DriveGate` with a scripted drive."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from tests.fakes.waiting import until
 
 DRIVE = b"d" * 16
 CHECK_S = 0.05
-USAGE = drive_ops.Usage(100, 50, 1, 0, 0, 0.001)
+USAGE = drive_ops.DriveUsage(100, 50, 1, 0, 0, 0.001)
 
 
 class FakeDrive:
-    """The Drive port. `reply` answers a verb, or None: never, until `release`."""
+    """Implements `Drive`. `reply` returns the response to an operation, or None to hold it until `release`."""
 
     def __init__(self) -> None:
         self.on_change: Callable[[bool], None] | None = None
@@ -39,7 +39,7 @@ class FakeDrive:
 
     @staticmethod
     def healthy(op: drive_ops.DriveOp) -> drive_ops.Reply | None:
-        return USAGE if isinstance(op, drive_ops.Check) else drive_ops.Done()
+        return USAGE if isinstance(op, drive_ops.HealthCheck) else drive_ops.Done()
 
     def submit(self, frame: bytes, /) -> asyncio.Future[bytes]:
         self.frames.append(frame)
@@ -122,7 +122,7 @@ class Slab:
         self.pins -= 1
 
 
-class World:
+class GateHarness:
     def __init__(self, clock: Clock | None = None) -> None:
         self.drive = FakeDrive()
         self.metrics = Metrics()
@@ -138,8 +138,8 @@ class World:
 
 
 @pytest.fixture
-async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
-    """Checks sixty times as often as in production, bounds as much shorter."""
+async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[GateHarness]:
+    """Returns a started gate whose check intervals and timeouts are 1/60 of those in production."""
     rows = {
         name: replace(row, attempt_s=row.attempt_s / 60) for name, row in DRIVE_OPERATIONS.items()
     }
@@ -147,14 +147,14 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
     monkeypatch.setattr(gate, "DRIVE_STATE_CHECK_S", CHECK_S)
     monkeypatch.setattr(gate, "DRIVE_UNRESPONSIVE_CHECK_S", CHECK_S / 2)
     monkeypatch.setattr(gate, "NEXT_PROBE_S", CHECK_S / 10)
-    one = World()
+    one = GateHarness()
     one.gate.start()
     one.gate.bind(0, DRIVE, "2-7")
     yield one
     one.gate.stop()
 
 
-async def test_verbs_go_to_the_drive_they_are_meant_for(world: World) -> None:
+async def test_operations_are_routed_by_drive_id(world: GateHarness) -> None:
     await world.until(DriveState.ONLINE)
     assert await world.call(drive_ops.Read(b"k")) == drive_ops.encode(drive_ops.Done())
     assert world.drive.frames[-1] == DRIVE + drive_ops.encode(drive_ops.Read(b"k"))
@@ -170,17 +170,18 @@ async def test_verbs_go_to_the_drive_they_are_meant_for(world: World) -> None:
     assert (drive.index, drive.label, drive.usage) == (0, "2-7", USAGE)
 
 
-async def test_every_verb_has_a_policy_row_and_is_known_by_its_tag() -> None:
+async def test_every_operation_has_a_policy_and_a_tag() -> None:
     assert {
-        gate.operation_of(drive_ops.encode(v)) for v in (drive_ops.Check(), drive_ops.Scan("b"))
+        gate.operation_of(drive_ops.encode(v))
+        for v in (drive_ops.HealthCheck(), drive_ops.Scan("b"))
     } == {
         "Check",
         "Scan",
     }
-    assert {op.__name__ for op in drive_ops.DriveOp.__args__} == set(DRIVE_OPERATIONS)
+    assert {drive_ops.label(op) for op in drive_ops.DriveOp.__args__} == set(DRIVE_OPERATIONS)
 
 
-async def test_a_slab_stays_pinned_until_the_drive_itself_answers(world: World) -> None:
+async def test_slab_stays_pinned_until_the_drive_responds(world: GateHarness) -> None:
     await world.until(DriveState.ONLINE)
     slab = Slab()
     world.drive.reply = lambda op: None if isinstance(op, drive_ops.ShardRead) else USAGE
@@ -203,8 +204,8 @@ async def test_a_slab_stays_pinned_until_the_drive_itself_answers(world: World) 
     assert world.gate.state(DRIVE) is DriveState.OFFLINE
 
 
-async def test_a_hung_drive_is_refused_at_once_counted_and_comes_back_by_itself(
-    world: World,
+async def test_hung_drive_is_refused_counted_and_recovers_automatically(
+    world: GateHarness,
 ) -> None:
     await world.until(DriveState.ONLINE)
     world.drive.reply = lambda op: None
@@ -213,7 +214,7 @@ async def test_a_hung_drive_is_refused_at_once_counted_and_comes_back_by_itself(
         await world.call(drive_ops.Read(b"k"))
     sent = len(world.drive.frames)
     counted = len(world.metrics.timeouts)
-    # Each check that is due counts, though none is sent to a drive that hangs.
+    # Each due check counts as a timeout, although none is sent to a hung drive.
     await until(lambda: len(world.metrics.timeouts) >= counted + 4)
     assert len(world.drive.frames) == sent
     assert set(world.metrics.timeouts) == {"2-7"}
@@ -227,12 +228,12 @@ async def test_a_hung_drive_is_refused_at_once_counted_and_comes_back_by_itself(
     world.drive.reply = back
     world.drive.release(USAGE)
     await world.until(DriveState.ONLINE)
-    assert len(answered) >= 3 and all(isinstance(v, drive_ops.Check) for v in answered)
+    assert len(answered) >= 3 and all(isinstance(v, drive_ops.HealthCheck) for v in answered)
     await world.call(drive_ops.Read(b"k"))
 
 
-async def test_verbs_that_fail_in_a_row_take_the_drive_out_before_the_next_check(
-    world: World, monkeypatch: pytest.MonkeyPatch
+async def test_consecutive_timeouts_mark_the_drive_hung_before_the_next_check(
+    world: GateHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await world.until(DriveState.ONLINE)
     world.drive.reply = lambda op: None if isinstance(op, drive_ops.Read) else USAGE
@@ -245,7 +246,7 @@ async def test_verbs_that_fail_in_a_row_take_the_drive_out_before_the_next_check
     assert DriveState.HUNG in world.metrics.states
 
 
-async def test_a_condemned_drive_is_started_anew(world: World) -> None:
+async def test_condemned_drive_is_restarted(world: GateHarness) -> None:
     await world.until(DriveState.ONLINE)
     world.drive.reply = lambda op: drive_ops.Failed(DriveFault.CONDEMNED, "sync failed")
     await world.call(drive_ops.Read(b"k"))
@@ -260,34 +261,34 @@ async def test_a_condemned_drive_is_started_anew(world: World) -> None:
         DriveState.CONDEMNED,
         DriveState.ONLINE,
     ]
-    check = drive_ops.encode(drive_ops.Check())
+    check = drive_ops.encode(drive_ops.HealthCheck())
     assert len(world.drive.frames) >= 3
     assert {frame[16:] for frame in world.drive.frames} == {check}
 
 
-def test_a_drive_that_fails_each_sync_is_started_ever_less_often_and_serves_nothing() -> None:
-    async def story() -> None:
-        world = World(LoopClock())
+def test_drive_with_failing_syncs_restarts_with_backoff_and_stays_offline() -> None:
+    async def scenario() -> None:
+        world = GateHarness(LoopClock())
         world.gate.start()
         world.gate.bind(0, DRIVE)
         await asyncio.sleep(10)
         world.metrics.states.clear()
         good = 0
 
-        def sick(op: drive_ops.DriveOp) -> drive_ops.Reply:
-            """Every second sync fails: never three good checks in a row."""
+        def failing(op: drive_ops.DriveOp) -> drive_ops.Reply:
+            """Fails every second sync, so that three checks never pass in a row."""
             nonlocal good
             good += 1
             return USAGE if good % 2 else drive_ops.Failed(DriveFault.CONDEMNED, "sync failed")
 
         restart = world.drive.restart
 
-        def started_anew() -> None:
+        def restart_failing() -> None:
             restart()
-            world.drive.reply = sick
+            world.drive.reply = failing
 
-        world.drive.restart = started_anew  # type: ignore[method-assign]
-        world.drive.reply = sick
+        world.drive.restart = restart_failing  # type: ignore[method-assign]
+        world.drive.reply = failing
         await asyncio.sleep(300)
         assert DriveState.ONLINE not in world.metrics.states
         assert 5 <= world.drive.restarts <= 20
@@ -297,20 +298,22 @@ def test_a_drive_that_fails_each_sync_is_started_ever_less_often_and_serves_noth
         assert world.gate.state(DRIVE) is DriveState.ONLINE
         world.gate.stop()
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 @pytest.mark.parametrize("how", ["silent", "gone"])
 def test_one_hung_drive_is_enough_for_the_alert_on_timeouts(how: str) -> None:
-    """DiskStateCheckTimeoutHigh asks for more than 0.5 timeouts per second; a healthy drive makes none."""
+    """DiskStateCheckTimeoutHigh needs more than 0.5 timeouts per second. A healthy drive causes none."""
 
-    async def story() -> None:
-        world = World(LoopClock())
+    async def scenario() -> None:
+        world = GateHarness(LoopClock())
         world.gate.start()
         world.gate.bind(0, DRIVE, "2-7")
         await asyncio.sleep(60)
         assert not world.metrics.timeouts
-        checks = [f for f in world.drive.frames if f[16:] == drive_ops.encode(drive_ops.Check())]
+        checks = [
+            f for f in world.drive.frames if f[16:] == drive_ops.encode(drive_ops.HealthCheck())
+        ]
         assert 15 <= len(checks) <= 25, "a drive that answers is asked every three seconds"
         if how == "gone":
             world.drive.up(False)
@@ -326,11 +329,11 @@ def test_one_hung_drive_is_enough_for_the_alert_on_timeouts(how: str) -> None:
         assert world.gate.state(DRIVE) is DriveState.ONLINE
         world.gate.stop()
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 async def test_a_process_that_takes_long_to_start_is_not_hung(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: GateHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await world.until(DriveState.ONLINE)
     counted = len(world.metrics.timeouts)
@@ -338,7 +341,7 @@ async def test_a_process_that_takes_long_to_start_is_not_hung(
     world.drive.reply = lambda op: None
     world.drive.up(True)
     early = world.call(drive_ops.Read(b"k"))
-    with pytest.raises(DeadlineExceeded):  # it may queue, within its bound
+    with pytest.raises(DeadlineExceeded):  # it is queued until its timeout
         await early
     await asyncio.sleep(4 * CHECK_S)
     assert world.gate.state(DRIVE) is DriveState.STARTING
@@ -353,7 +356,7 @@ async def test_a_process_that_takes_long_to_start_is_not_hung(
     await world.until(DriveState.HUNG)
 
 
-async def test_states_are_what_the_check_says(world: World) -> None:
+async def test_state_follows_the_health_check(world: GateHarness) -> None:
     await world.until(DriveState.ONLINE)
     seen: list[DriveState] = []
     world.gate.on_state(lambda drive: seen.append(drive.state))

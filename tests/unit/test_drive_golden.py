@@ -1,6 +1,6 @@
-"""What each format wrote on drives, byte by byte: read by the program of today, and written by it in the same way.
+"""Checks that the current code reads and writes the golden samples of each on-disk format byte for byte.
 
-A change here makes drives unreadable, or needs a migration and a golden file of its own beside this one.
+A change to these bytes makes existing drives unreadable. It needs a migration and a new golden file.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ STORED = {
 }
 
 
-def test_records_are_read_field_by_field_and_written_alike() -> None:
+def test_records_round_trip() -> None:
     whole = rec.decode(RECORDS["object"])
     assert (whole.epoch, whole.base, whole.kind) == (NEW, OLD, rec.Kind.OBJECT)
     assert (whole.k, whole.n, whole.rotation, whole.size) == (8, 16, 2, 5_000_000)
@@ -61,7 +61,7 @@ def test_a_record_of_a_newer_format_is_refused_by_name() -> None:
 
 
 def again(name: str) -> bytes:
-    """The row as the program of today writes what it read."""
+    """Decodes a golden row and encodes it again."""
     row, value = STORED[name]
     match name:
         case "register" | "register_apart":
@@ -85,7 +85,7 @@ def again(name: str) -> bytes:
 
 
 @pytest.mark.parametrize("name", STORED)
-def test_rows_are_read_and_written_alike_and_any_flip_is_found(name: str) -> None:
+def test_rows_round_trip_and_bit_flips_are_detected(name: str) -> None:
     row, value = STORED[name]
     assert again(name) == value
     for at in range(len(value)):
@@ -96,7 +96,7 @@ def test_rows_are_read_and_written_alike_and_any_flip_is_found(name: str) -> Non
         assert found.value.fault is DriveFault.CORRUPT
 
 
-def test_what_rows_say() -> None:
+def test_decoded_row_values() -> None:
     row, value = STORED["register"]
     register = rows.decode_register(row, value)
     assert register.highest == NEW and [e.epoch for e in register.entries] == [OLD, NEW]
@@ -119,7 +119,9 @@ def filled() -> MemoryEngine:
 def test_a_catalog_of_format_1_opens_with_everything_in_it() -> None:
     catalog = Catalog(filled(), DATA, lambda: 0.0)  # type: ignore[arg-type]
     assert (catalog.floor, catalog.view, catalog.queue_depth) == (OLD, 4, 1)
-    assert catalog.generations == {b"bucket": 9} and not catalog.was_clean and not catalog.rebuilding
+    assert (
+        catalog.generations == {b"bucket": 9} and not catalog.was_clean and not catalog.rebuilding
+    )
     assert catalog.in_doubt == {b"bucket\0key": {NEW: 1_700_000_000.25}}
     register = catalog.load(b"bucket\0key")
     assert register.highest == NEW
@@ -132,12 +134,12 @@ def test_a_catalog_of_a_newer_format_is_refused_and_nothing_in_it_changes() -> N
     engine.write({rows.ROW_FORMAT: rows.encode_generation(rows.ROW_FORMAT, 2)}, {})
     engine.write({rows.ROW_CLEAN: rows.seal(rows.ROW_CLEAN, b"")}, {})
     before = dict(engine.rows)
-    with pytest.raises(DriveError, match="format is not one of this program"):
+    with pytest.raises(DriveError, match="format is not supported"):
         Catalog(engine, DATA, lambda: 0.0)  # type: ignore[arg-type]
     assert engine.rows == before
 
 
-def test_a_catalog_of_an_older_format_is_brought_up_when_it_is_opened(
+def test_older_catalog_is_migrated_when_opened(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def step(catalog: Catalog) -> None:
@@ -148,11 +150,11 @@ def test_a_catalog_of_an_older_format_is_brought_up_when_it_is_opened(
     engine = filled()
     assert Catalog(engine, DATA, lambda: 0.0).floor == NEW  # type: ignore[arg-type]
     assert rows.decode_generation(rows.ROW_FORMAT, engine.rows[rows.ROW_FORMAT]) == 2
-    monkeypatch.delitem(catalogs.STEPS, 1)  # it is not done again
+    monkeypatch.delitem(catalogs.STEPS, 1)  # the migration must not run again
     assert Catalog(engine, DATA, lambda: 0.0).floor == NEW  # type: ignore[arg-type]
 
 
-def test_a_record_of_an_older_format_is_brought_up_when_it_is_read(
+def test_older_record_is_migrated_when_read(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(rec, "FORMAT", 2)
@@ -160,34 +162,34 @@ def test_a_record_of_an_older_format_is_brought_up_when_it_is_read(
     assert rec.decode(RECORDS["object"]).owner == "ROOT"
 
 
-def test_every_format_has_its_step_to_the_next() -> None:
+def test_every_format_has_a_migration_step() -> None:
     assert set(rec.STEPS) == set(range(1, rec.FORMAT))
     assert set(catalogs.STEPS) == set(range(1, rows.CATALOG_FORMAT))
     assert set(formats.STEPS) == set(range(1, VERSION))
 
 
-def test_an_empty_catalog_of_a_drive_that_was_in_use_is_never_taken_for_a_new_one() -> None:
+def test_empty_catalog_of_a_used_drive_is_corrupt() -> None:
     engine = MemoryEngine()
     with pytest.raises(DriveError, match="holdfast drive rebuild") as found:
         Catalog(engine, DATA, lambda: 0.0, new_cluster=False, fresh=False)  # type: ignore[arg-type]
     assert found.value.fault is DriveFault.CORRUPT and not engine.rows
 
 
-def test_format_json_is_read_and_written_alike_and_a_newer_one_is_refused() -> None:
+def test_format_json_round_trips_and_a_newer_one_is_refused() -> None:
     text = GOLDEN["format_json"].encode()
     value = decode_format(text)
     assert encode_format(value) == text
     assert value.pool.nodes == ("node1:9002", "node2:9002") and value.pool.parity == 4
     layout.check_version(text)
     newer = text.replace(b'"version": 1', b'"version": 3')
-    with pytest.raises(FormatError, match=r"version 3.*run the Holdfast that wrote it"):
+    with pytest.raises(FormatError, match=r"version 3.*that wrote it"):
         decode_format(newer)
     with pytest.raises(DriveError, match="version 3") as found:
         layout.check_version(newer)
     assert found.value.fault is DriveFault.FOREIGN, "not one that a rebuild would empty"
 
 
-def test_version_2_says_what_version_1_cannot() -> None:
+def test_format_json_version_2_has_pools_and_weights() -> None:
     text = GOLDEN_2["format_json"].encode()
     value = decode_format(text)
     assert encode_format(value) == text
@@ -197,17 +199,17 @@ def test_version_2_says_what_version_1_cannot() -> None:
     layout.check_version(text)
 
 
-def test_each_version_leads_to_the_newest_by_steps_that_change_nothing_else() -> None:
+def test_format_json_migrations_preserve_ids_and_sets() -> None:
     for golden in (GOLDEN, GOLDEN_2):
-        said = json.loads(golden["format_json"])
-        before = json.dumps(said)
-        newest = migrated(said)
-        assert newest["version"] == VERSION and json.dumps(said) == before
-        assert newest["cluster_id"] == said["cluster_id"]
-        assert [p["sets"] for p in newest["pools"]] == [p["sets"] for p in said["pools"]]
+        stored = json.loads(golden["format_json"])
+        before = json.dumps(stored)
+        newest = migrated(stored)
+        assert newest["version"] == VERSION and json.dumps(stored) == before
+        assert newest["cluster_id"] == stored["cluster_id"]
+        assert [p["sets"] for p in newest["pools"]] == [p["sets"] for p in stored["pools"]]
 
 
-def test_every_kind_of_row_has_its_golden_one() -> None:
+def test_every_row_type_has_a_golden_sample() -> None:
     prefixes = {value for name, value in vars(rows).items() if name.isupper() and len(name) > 3
                 if isinstance(value, bytes) and len(value) == 1 and value.isalpha()}  # fmt: skip
     assert prefixes == {row[:1] for name, (row, _) in STORED.items() if name != "inline_shard"}

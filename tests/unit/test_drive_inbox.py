@@ -1,4 +1,4 @@
-"""Messages between a node and a drive's process, however the socket cuts them."""
+"""Tests `MessageReader`, which reassembles the messages between a node and a drive process."""
 
 import random
 
@@ -8,8 +8,8 @@ from node.limits import DRIVE_MESSAGE_BYTES, MIB
 from node.storage_engine.message_reader import HEAD, FramingError, MessageReader
 
 
-class Cutting:
-    """A socket that gives `data` in pieces of any size, and now and then has nothing."""
+class FragmentingSocket:
+    """A socket that returns `data` in chunks of random size and sometimes would block."""
 
     def __init__(self, data, rng):
         self.left, self.rng = memoryview(data), rng
@@ -24,10 +24,10 @@ class Cutting:
 
 
 def received(data, rng):
-    inbox, found = MessageReader(Cutting(data, rng), least_bytes=2), []
+    reader, found = MessageReader(FragmentingSocket(data, rng), least_bytes=2), []
     while True:
         try:
-            found += [(call, bytes(body)) for call, body in inbox.receive()]
+            found += [(call, bytes(body)) for call, body in reader.receive()]
         except BlockingIOError:
             continue
         except EOFError:
@@ -35,7 +35,7 @@ def received(data, rng):
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_messages_arrive_whole_and_in_order(seed):
+def test_messages_arrive_intact_and_in_order(seed):
     rng = random.Random(seed)
     sizes = [DRIVE_MESSAGE_BYTES - 4, *rng.choices([2, 5, 700, 131_100, 300_000, MIB], k=40)]
     rng.shuffle(sizes)
@@ -46,6 +46,6 @@ def test_messages_arrive_whole_and_in_order(seed):
 
 
 @pytest.mark.parametrize("length", [0, 5, DRIVE_MESSAGE_BYTES + 1])
-def test_a_length_that_cannot_be_is_refused_before_its_bytes_come(length):
+def test_invalid_length_is_rejected_before_the_body_arrives(length):
     with pytest.raises(FramingError):
         received(HEAD.pack(length, 1), random.Random(0))

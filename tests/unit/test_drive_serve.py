@@ -1,4 +1,6 @@
-"""The serving loop with the log's flush in the test's hand: who waits for it, who does not, what a failure does."""
+"""Tests the drive server with controlled log flushes: which responses wait for a flush, and how failures are
+handled.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +29,7 @@ from node.storage_engine.faults import DriveError
 from node.storage_engine.server import HEAD, Server
 from node.storage_engine.shards import files, sweep
 from node.storage_engine.store import DriveOptions
-from tests.contract.drive_world import NO_RESERVE
+from tests.contract.drive_harness import NO_RESERVE
 from tests.fakes.footprint import remembered
 
 DRIVE = bytes(range(1, 17))
@@ -47,8 +49,8 @@ def commit(key: bytes, number: int, kind: rec.Kind = rec.Kind.OBJECT) -> drive_o
     return drive_ops.Commit(key, rec.encode(record))
 
 
-class Served:
-    """A server on a thread; `gate` holds every flush while it is closed."""
+class ServerThread:
+    """A drive server on a thread. Flushes block while `gate` is clear."""
 
     def __init__(self, path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         (path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
@@ -75,10 +77,10 @@ class Served:
         self.answers: dict[int, drive_ops.Reply] = {}
         self.calls = 0
         self.rest = b""
-        self.ask(drive_ops.Remember(pass_rollback_check=True))
+        self.ask(drive_ops.StoreWatermarks(pass_rollback_check=True))
 
     def send(self, *wanted: drive_ops.DriveOp) -> list[int]:
-        """All in one write, so that they are one batch."""
+        """Sends the operations in one write, so that they form one batch."""
         data = b""
         calls = []
         for op in wanted:
@@ -106,7 +108,7 @@ class Served:
         return self.answer(self.send(op)[0])
 
     def unanswered(self, *calls: int) -> bool:
-        """Whether none of these was answered, though a later question was."""
+        """Returns whether all of `calls` are still pending after a later request has completed."""
         self.ask(drive_ops.Read(b"bucket\0unheard of"))
         return not any(call in self.answers for call in calls)
 
@@ -117,17 +119,17 @@ class Served:
 
 
 @pytest.fixture
-def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
-    """A device that takes its time: the serving thread never flushes by itself."""
+def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ServerThread]:
+    """Returns a server that treats its device as slow, so that the serving thread never flushes inline."""
     monkeypatch.setattr(limits, "DRIVE_INLINE_SYNC_MAX_S", 0.0)
-    one = Served(tmp_path, monkeypatch)
+    one = ServerThread(tmp_path, monkeypatch)
     one.ask(drive_ops.Read(KEY))
     yield one
     one.close()
 
 
-def test_answers_that_name_unsynced_state_wait_for_the_flush_and_others_do_not(
-    served: Served,
+def test_only_responses_about_unsynced_state_wait_for_the_flush(
+    served: ServerThread,
 ) -> None:
     served.ask(commit(OTHER, 1))
     served.gate.clear()
@@ -135,39 +137,39 @@ def test_answers_that_name_unsynced_state_wait_for_the_flush_and_others_do_not(
     waiting += served.send(drive_ops.Read(KEY), commit(KEY, 1), drive_ops.Scan("bucket"))
     waiting += served.send(drive_ops.Fence(KEY, epoch(1)), commit(KEY, 3))
     other = served.ask(drive_ops.Read(OTHER))
-    assert isinstance(other, drive_ops.State) and len(other.entries) == 1
-    assert served.ask(drive_ops.Decided(OTHER, epoch(1))) == drive_ops.Done()
+    assert isinstance(other, drive_ops.KeyState) and len(other.entries) == 1
+    assert served.ask(drive_ops.MarkCommitted(OTHER, epoch(1))) == drive_ops.Done()
     assert served.unanswered(*waiting)
     served.gate.set()
-    assert served.answer(waiting[0]) == drive_ops.Committed(True, epoch(1))
+    assert served.answer(waiting[0]) == drive_ops.CommitVote(True, epoch(1))
     read = served.answer(waiting[1])
-    assert isinstance(read, drive_ops.State) and read.highest == epoch(1)
+    assert isinstance(read, drive_ops.KeyState) and read.highest == epoch(1)
     page = served.answer(waiting[3])
     assert isinstance(page, drive_ops.Page) and [e.key for e in page.entries] == [b"key", b"other"]
-    assert served.answer(waiting[5]) == drive_ops.Committed(True, epoch(3))
+    assert served.answer(waiting[5]) == drive_ops.CommitVote(True, epoch(3))
     served.gate.clear()
-    assert isinstance(served.ask(drive_ops.Read(KEY)), drive_ops.State), (
+    assert isinstance(served.ask(drive_ops.Read(KEY)), drive_ops.KeyState), (
         "synced now: answered at once"
     )
 
 
-def test_a_decided_write_is_durable_soon_though_nobody_waits_for_it(served: Served) -> None:
-    """Within DRIVE_LAZY_SYNC_S, half a second: after that a power-off leaves no doubt about it."""
+def test_commit_notification_is_flushed_lazily(served: ServerThread) -> None:
+    """It must be durable within DRIVE_LAZY_SYNC_S, so that a later power-off leaves no in-doubt write."""
     served.ask(commit(KEY, 1))
     assert served.server.store is not None
     catalog = served.server.store.catalog
     served.gate.clear()
-    assert served.ask(drive_ops.Decided(KEY, epoch(1))) == drive_ops.Done()
+    assert served.ask(drive_ops.MarkCommitted(KEY, epoch(1))) == drive_ops.Done()
     decided = catalog.written
     assert catalog.durable < decided
     served.gate.set()
     until = time.monotonic() + LONG_S
     while catalog.durable < decided:
-        assert time.monotonic() < until, "nobody flushes it"
+        assert time.monotonic() < until, "it was never flushed"
         time.sleep(0.01)
 
 
-def test_a_flush_that_began_before_a_write_does_not_answer_it(served: Served) -> None:
+def test_flush_that_began_before_a_write_does_not_acknowledge_it(served: ServerThread) -> None:
     served.gate.clear()
     served.began.clear()
     (first,) = served.send(commit(KEY, 1))
@@ -181,18 +183,18 @@ def test_a_flush_that_began_before_a_write_does_not_answer_it(served: Served) ->
     assert served.began.is_set(), "two flushes: the second write came after the first had begun"
 
 
-def test_the_floor_waits_too(served: Served) -> None:
+def test_raised_floor_waits_for_the_flush(served: ServerThread) -> None:
     served.ask(commit(KEY, 1, rec.Kind.TOMBSTONE))
-    served.ask(drive_ops.Decided(KEY, epoch(1)))
+    served.ask(drive_ops.MarkCommitted(KEY, epoch(1)))
     served.gate.clear()
-    waiting = served.send(drive_ops.Collect(KEY, epoch(1)), drive_ops.Read(OTHER))
-    assert isinstance(served.ask(drive_ops.Decided(OTHER, epoch(9))), drive_ops.Done)
+    waiting = served.send(drive_ops.CollectTombstones(KEY, epoch(1)), drive_ops.Read(OTHER))
+    assert isinstance(served.ask(drive_ops.MarkCommitted(OTHER, epoch(9))), drive_ops.Done)
     assert not any(call in served.answers for call in waiting)
     served.gate.set()
-    assert served.answer(waiting[1]) == drive_ops.State(epoch(1), epoch(1))
+    assert served.answer(waiting[1]) == drive_ops.KeyState(epoch(1), epoch(1))
 
 
-def test_a_failed_flush_condemns_the_drive_and_acknowledges_nothing(served: Served) -> None:
+def test_a_failed_flush_condemns_the_drive_and_acknowledges_nothing(served: ServerThread) -> None:
     served.broken = DriveError(DriveFault.IO, "log sync: Input/output error", condemns=True)
     reply = served.ask(commit(KEY, 1))
     assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.IO
@@ -200,7 +202,7 @@ def test_a_failed_flush_condemns_the_drive_and_acknowledges_nothing(served: Serv
     for op in (
         drive_ops.Read(KEY),
         commit(OTHER, 1),
-        drive_ops.Check(),
+        drive_ops.HealthCheck(),
         drive_ops.StageDrop(b"d" * 16),
     ):
         after = served.ask(op)
@@ -216,8 +218,8 @@ def test_a_failed_flush_condemns_the_drive_and_acknowledges_nothing(served: Serv
         (errno.ENOSPC, DriveFault.NO_SPACE, False),
     ],
 )
-def test_what_an_errno_of_a_shard_file_means(
-    served: Served,
+def test_shard_write_errno_maps_to_a_fault(
+    served: ServerThread,
     monkeypatch: pytest.MonkeyPatch,
     number: int,
     fault: DriveFault,
@@ -232,13 +234,13 @@ def test_what_an_errno_of_a_shard_file_means(
     assert isinstance(write, drive_ops.Failed) and write.fault == fault
     monkeypatch.undo()
     sync = served.ask(drive_ops.StageSync(b"d" * 16, 6))
-    assert isinstance(sync, drive_ops.Failed), "a file that missed a write is never whole"
+    assert isinstance(sync, drive_ops.Failed), "a file that missed a write is incomplete"
     state = served.ask(drive_ops.Read(KEY))
     assert isinstance(state, drive_ops.Failed) is condemned
 
 
 def test_an_unreadable_shard_file_condemns_nothing(
-    served: Served, monkeypatch: pytest.MonkeyPatch
+    served: ServerThread, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def failing(*_: object) -> int:
         raise OSError(errno.EIO, "Input/output error")
@@ -248,19 +250,19 @@ def test_an_unreadable_shard_file_condemns_nothing(
     monkeypatch.setattr(os, "preadv", failing)
     read = served.ask(drive_ops.ShardRead(b"d" * 16, 0, 6, 0))
     assert isinstance(read, drive_ops.Failed) and read.fault == DriveFault.IO
-    assert isinstance(served.ask(drive_ops.Read(KEY)), drive_ops.State)
+    assert isinstance(served.ask(drive_ops.Read(KEY)), drive_ops.KeyState)
 
 
-def test_frames_may_come_in_any_pieces(served: Served) -> None:
+def test_frames_may_arrive_in_fragments(served: ServerThread) -> None:
     frame = DRIVE + drive_ops.encode(commit(KEY, 1))
     data = HEAD.pack(len(frame) + 4, 7777) + frame
     for cut in range(0, len(data), 7):
         served.socket.sendall(data[cut : cut + 7])
-    assert served.answer(7777) == drive_ops.Committed(True, epoch(1))
+    assert served.answer(7777) == drive_ops.CommitVote(True, epoch(1))
 
 
-def test_what_nobody_came_for_is_dropped_in_time(
-    served: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_abandoned_files_expire(
+    served: ServerThread, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     unfinished, unnamed = b"u" * 16, b"n" * 16
     old, young = tmp_path / layout.QUARANTINE / "old", tmp_path / layout.QUARANTINE / "young"
@@ -274,11 +276,11 @@ def test_what_nobody_came_for_is_dropped_in_time(
     store = served.server.store
     assert store is not None
     paths = [Path(store.files.path_of(data_id)) for data_id in (unfinished, unnamed)]
-    served.ask(drive_ops.Check())
+    served.ask(drive_ops.HealthCheck())
     assert all(path.exists() for path in paths)
     monkeypatch.setattr(limits, "DRIVE_STAGE_IDLE_S", -1.0)
     monkeypatch.setattr(limits, "DRIVE_STAGED_KEEP_S", -1.0)
-    served.ask(drive_ops.Check())
+    served.ask(drive_ops.HealthCheck())
     finished = time.monotonic() + LONG_S
     while any(path.exists() for path in (*paths, old)) and time.monotonic() < finished:
         served.ask(drive_ops.Read(KEY))
@@ -294,7 +296,7 @@ def test_what_nobody_came_for_is_dropped_in_time(
     assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.NOT_FOUND
 
 
-def test_completing_ten_thousand_parts_is_one_commit(served: Served) -> None:
+def test_completing_ten_thousand_parts_is_one_commit(served: ServerThread) -> None:
     store = served.server.store
     assert store is not None
     ids = [number.to_bytes(16, "big") for number in range(1, 10_001)]
@@ -308,23 +310,23 @@ def test_completing_ten_thousand_parts_is_one_commit(served: Served) -> None:
         parts=tuple(rec.Part(i + 1, 6, data_id, 1) for i, data_id in enumerate(ids)),
     )
     reply = served.ask(drive_ops.Commit(KEY, rec.encode(record)))
-    assert reply == drive_ops.Committed(True, epoch(1))
+    assert reply == drive_ops.CommitVote(True, epoch(1))
     assert not store.catalog.staged
-    walk = served.ask(drive_ops.Entries())
-    assert isinstance(walk, drive_ops.RawPage) and len(walk.entries[0].data) == 10_000
+    page = served.ask(drive_ops.ListEntries())
+    assert isinstance(page, drive_ops.RawPage) and len(page.entries[0].data) == 10_000
 
 
-def rotten(change: Callable[[Engine], None], path: Path) -> None:
+def edit_catalog(change: Callable[[Engine], None], path: Path) -> None:
     engine = Engine(str(path / layout.CATALOG))
     change(engine)
     engine.flush()
     engine.close()
 
 
-def test_a_rotten_row_is_never_ignored_and_a_repair_rebuilds_it(
+def test_corrupt_row_is_reported_and_rebuilt_by_repair(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    first = Served(tmp_path, monkeypatch)
+    first = ServerThread(tmp_path, monkeypatch)
     first.ask(commit(KEY, 1))
     first.close()
 
@@ -333,8 +335,8 @@ def test_a_rotten_row_is_never_ignored_and_a_repair_rebuilds_it(
         value[5] ^= 1
         engine.write({b"r" + KEY: bytes(value)}, {})
 
-    rotten(flip, tmp_path)
-    served = Served(tmp_path, monkeypatch)
+    edit_catalog(flip, tmp_path)
+    served = ServerThread(tmp_path, monkeypatch)
     for op in (
         drive_ops.Read(KEY),
         commit(KEY, 2),
@@ -343,47 +345,47 @@ def test_a_rotten_row_is_never_ignored_and_a_repair_rebuilds_it(
     ):
         reply = served.ask(op)
         assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.CORRUPT
-    walk = served.ask(drive_ops.Entries())
-    assert isinstance(walk, drive_ops.RawPage)
-    assert [(e.key, e.kind, e.newest) for e in walk.entries] == [(KEY, 0, b"")]
+    page = served.ask(drive_ops.ListEntries())
+    assert isinstance(page, drive_ops.RawPage)
+    assert [(e.key, e.kind, e.newest) for e in page.entries] == [(KEY, 0, b"")]
     refused = served.ask(drive_ops.Repair(KEY, commit(KEY, 2).record))
     assert isinstance(refused, drive_ops.Failed) and refused.fault == DriveFault.CORRUPT
-    # What the row had promised is gone with it: the others' promises come along.
+    # The corrupt row's promise is lost, so the repair must supply the other drives' highest epoch.
     repaired = served.ask(drive_ops.Repair(KEY, commit(KEY, 2).record, highest=epoch(9)))
     assert isinstance(repaired, drive_ops.RepairDone)
     state = served.ask(drive_ops.Read(KEY))
-    assert isinstance(state, drive_ops.State) and [e.epoch for e in state.entries] == [epoch(2)]
+    assert isinstance(state, drive_ops.KeyState) and [e.epoch for e in state.entries] == [epoch(2)]
     assert state.highest == epoch(9)
-    pending = served.ask(drive_ops.Pending())
+    pending = served.ask(drive_ops.ListPending())
     assert isinstance(pending, drive_ops.PendingPage) and pending.depth_in_doubt == 0
     served.close()
 
 
-def test_several_decided_marks_are_one_verb_and_a_bad_one_stops_no_other(served: Served) -> None:
+def test_invalid_mark_does_not_stop_a_batch_of_commit_notifications(served: ServerThread) -> None:
     for key in (KEY, OTHER):
-        assert served.ask(commit(key, 1)) == drive_ops.Committed(True, epoch(1))
-    assert undecided(served) == {KEY, OTHER}
+        assert served.ask(commit(key, 1)) == drive_ops.CommitVote(True, epoch(1))
+    assert in_doubt(served) == {KEY, OTHER}
     marks = [
-        drive_ops.Mark(KEY, epoch(1)),
-        drive_ops.Mark(b"", epoch(1)),
-        drive_ops.Mark(OTHER, epoch(1), (3,)),
+        drive_ops.CommitNotice(KEY, epoch(1)),
+        drive_ops.CommitNotice(b"", epoch(1)),
+        drive_ops.CommitNotice(OTHER, epoch(1), (3,)),
     ]
-    reply = served.ask(drive_ops.Decided.of(marks))
+    reply = served.ask(drive_ops.MarkCommitted.of(marks))
     assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.BAD_REQUEST
-    assert undecided(served) == set()
-    page = served.ask(drive_ops.Pending())
+    assert in_doubt(served) == set()
+    page = served.ask(drive_ops.ListPending())
     assert isinstance(page, drive_ops.PendingPage)
     assert [(e.key, e.missed) for e in page.entries if e.decided] == [(OTHER, (3,))]
 
 
-def undecided(served: Served) -> set[bytes]:
-    page = served.ask(drive_ops.Pending())
+def in_doubt(served: ServerThread) -> set[bytes]:
+    page = served.ask(drive_ops.ListPending())
     assert isinstance(page, drive_ops.PendingPage)
     return {entry.key for entry in page.entries if not entry.decided}
 
 
 class Stopwatch:
-    """The time that flushes take, whatever the machine does meanwhile."""
+    """A manual clock for flush durations, independent of machine load."""
 
     def __init__(self) -> None:
         self.now_s = 0.0
@@ -402,16 +404,16 @@ def stopwatch(monkeypatch: pytest.MonkeyPatch) -> Stopwatch:
 @pytest.fixture
 def quick(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stopwatch: Stopwatch
-) -> Iterator[Served]:
-    """A device that takes no time, once that is known."""
-    one = Served(tmp_path, monkeypatch)
+) -> Iterator[ServerThread]:
+    """Returns a server that has measured its device as fast."""
+    one = ServerThread(tmp_path, monkeypatch)
     one.ask(commit(OTHER, 1))
     yield one
     one.close()
 
 
-def test_quick_flushes_are_done_by_the_serving_thread_until_one_is_slow(
-    quick: Served, stopwatch: Stopwatch, monkeypatch: pytest.MonkeyPatch
+def test_serving_thread_flushes_inline_until_a_flush_is_slow(
+    quick: ServerThread, stopwatch: Stopwatch, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     threads: list[str] = []
     flush = Engine.flush
@@ -424,12 +426,12 @@ def test_quick_flushes_are_done_by_the_serving_thread_until_one_is_slow(
 
     monkeypatch.setattr(Engine, "flush", slow)
     for number in (1, 2, 3, 4, 5):
-        assert quick.ask(commit(KEY, number)) == drive_ops.Committed(True, epoch(number))
+        assert quick.ask(commit(KEY, number)) == drive_ops.CommitVote(True, epoch(number))
     assert threads[:4] == [quick.thread.name] * 4
-    assert threads[4] == "syncer", "the fourth took longer than a thread is worth"
+    assert threads[4] == "syncer", "the fourth flush was slow"
 
 
-def test_a_quick_flush_is_over_before_anything_of_its_batch_is_answered(quick: Served) -> None:
+def test_inline_flush_completes_before_its_batch_is_acknowledged(quick: ServerThread) -> None:
     quick.gate.clear()
     calls = quick.send(commit(KEY, 1), drive_ops.Read(KEY))
     assert quick.began.wait(LONG_S)
@@ -438,12 +440,12 @@ def test_a_quick_flush_is_over_before_anything_of_its_batch_is_answered(quick: S
         quick.socket.recv(1, socket.MSG_PEEK)
     quick.socket.settimeout(LONG_S)
     quick.gate.set()
-    assert quick.answer(calls[0]) == drive_ops.Committed(True, epoch(1))
+    assert quick.answer(calls[0]) == drive_ops.CommitVote(True, epoch(1))
     state = quick.answer(calls[1])
-    assert isinstance(state, drive_ops.State) and state.highest == epoch(1)
+    assert isinstance(state, drive_ops.KeyState) and state.highest == epoch(1)
 
 
-def test_a_quick_flush_that_fails_acknowledges_nothing_and_condemns(quick: Served) -> None:
+def test_failed_inline_flush_acknowledges_nothing_and_condemns(quick: ServerThread) -> None:
     quick.broken = DriveError(DriveFault.IO, "log sync", condemns=True)
     calls = quick.send(commit(KEY, 1), drive_ops.Read(OTHER))
     for call in calls:
@@ -453,26 +455,26 @@ def test_a_quick_flush_that_fails_acknowledges_nothing_and_condemns(quick: Serve
     assert isinstance(after, drive_ops.Failed) and after.fault == DriveFault.CONDEMNED
 
 
-def test_deciding_drops_what_came_in_below_by_repair(served: Served) -> None:
-    """The short way of "decided" is for keys that held nothing else, and still do not."""
+def test_commit_notification_drops_older_versions_added_by_repair(served: ServerThread) -> None:
+    """The fast path of `Decided` applies only if the key has no other version, before or after the commit."""
     older = commit(KEY, 1).record
     served.ask(commit(KEY, 2))
     refused = served.ask(commit(KEY, 2))
-    assert refused == drive_ops.Committed(True, epoch(2))
+    assert refused == drive_ops.CommitVote(True, epoch(2))
     served.ask(drive_ops.Repair(KEY, older))
     state = served.ask(drive_ops.Read(KEY))
-    assert isinstance(state, drive_ops.State)
+    assert isinstance(state, drive_ops.KeyState)
     assert [entry.epoch for entry in state.entries] == [epoch(1), epoch(2)]
-    served.ask(drive_ops.Decided(KEY, epoch(2)))
+    served.ask(drive_ops.MarkCommitted(KEY, epoch(2)))
     state = served.ask(drive_ops.Read(KEY))
-    assert isinstance(state, drive_ops.State)
+    assert isinstance(state, drive_ops.KeyState)
     assert [(entry.epoch, entry.decided) for entry in state.entries] == [(epoch(2), True)]
 
 
-def test_a_drive_that_was_full_takes_files_as_soon_as_there_is_room(
-    served: Served, monkeypatch: pytest.MonkeyPatch
+def test_full_drive_accepts_files_once_space_is_free(
+    served: ServerThread, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whoever is refused leaves the drive out, and drops nothing there."""
+    """A refused writer skips the drive and sends no `StageDrop`."""
     monkeypatch.setattr(limits, "DRIVE_OPEN_STAGES", 2)
 
     def full(_space: layout.FreeSpace, _count: int) -> None:
@@ -486,8 +488,8 @@ def test_a_drive_that_was_full_takes_files_as_soon_as_there_is_room(
     assert served.ask(drive_ops.StageOpen(b"d" * 16, b"header")) == drive_ops.Done()
 
 
-def test_a_file_of_which_a_part_found_no_room_takes_none(
-    served: Served, monkeypatch: pytest.MonkeyPatch
+def test_file_is_removed_after_enospc(
+    served: ServerThread, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     data = b"d" * 16
     served.ask(drive_ops.StageOpen(data, b"header"))
@@ -503,8 +505,8 @@ def test_a_file_of_which_a_part_found_no_room_takes_none(
     assert not store.files.open_count()
 
 
-def test_a_file_that_two_nodes_repair_is_whole_or_is_refused(served: Served) -> None:
-    """The second one begins it anew while the first is nearly through."""
+def test_concurrently_repaired_file_is_complete_or_refused(served: ServerThread) -> None:
+    """The second node reopens the file when the first has almost finished."""
     data = b"d" * 16
     assert served.ask(drive_ops.StageOpen(data, b"header")) == drive_ops.Done()
     assert served.ask(drive_ops.StageWrite(data, 6, 0, 100)) == drive_ops.Done()
@@ -514,14 +516,16 @@ def test_a_file_that_two_nodes_repair_is_whole_or_is_refused(served: Served) -> 
     assert isinstance(reply, drive_ops.Failed), "its middle was never written"
     assert served.ask(drive_ops.StageWrite(data, 6, 0, 100)) == drive_ops.Done()
     assert served.ask(drive_ops.StageWrite(data, 106, 0, 100)) == drive_ops.Done()
-    assert served.ask(drive_ops.StageSync(data, 206)) == drive_ops.Done(), "the second one goes on"
+    assert served.ask(drive_ops.StageSync(data, 206)) == drive_ops.Done(), (
+        "the second repair completes"
+    )
 
 
-def test_a_tidy_end_removes_what_is_in_line_to_go(
+def test_clean_shutdown_unlinks_queued_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No sweep comes after it that would find what stayed."""
-    served = Served(tmp_path, monkeypatch)
+    """No sweep follows a clean shutdown, so leftover files would stay forever."""
+    served = ServerThread(tmp_path, monkeypatch)
     data = b"d" * 16
     served.ask(drive_ops.StageOpen(data, b"header"))
     assert served.ask(drive_ops.StageSync(data, 6)) == drive_ops.Done()
@@ -543,7 +547,7 @@ def test_a_tidy_end_removes_what_is_in_line_to_go(
         busy.set()
 
 
-def test_relaxed_durability_remembers_no_more_the_longer_it_runs(tmp_path: Path) -> None:
+def test_relaxed_durability_does_not_leak_memory(tmp_path: Path) -> None:
     (tmp_path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
     options = DriveOptions(path=str(tmp_path), reserve=NO_RESERVE, relaxed=True)
     ours, theirs = socket.socketpair()
@@ -554,7 +558,7 @@ def test_relaxed_durability_remembers_no_more_the_longer_it_runs(tmp_path: Path)
     sizes = set()
     for number in range(50):
         store.run_catalog_op(commit(b"bucket\0%d" % number, 1))
-        store.run_catalog_op(drive_ops.Decided(b"bucket\0%d" % number, epoch(1)))
+        store.run_catalog_op(drive_ops.MarkCommitted(b"bucket\0%d" % number, epoch(1)))
         store.end_batch([], [])
         sizes.add(remembered(store.catalog))
     assert len(sizes) == 1
@@ -563,29 +567,29 @@ def test_relaxed_durability_remembers_no_more_the_longer_it_runs(tmp_path: Path)
     theirs.close()
 
 
-def test_a_rotten_entry_of_the_repair_queue_holds_up_no_other(
+def test_corrupt_repair_queue_entry_blocks_no_other(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    first = Served(tmp_path, monkeypatch)
+    first = ServerThread(tmp_path, monkeypatch)
     for key in (KEY, OTHER):
-        first.ask(drive_ops.Enqueue(key, epoch(1), (3,)))
+        first.ask(drive_ops.EnqueueRepair(key, epoch(1), (3,)))
     first.close()
-    rotten(lambda engine: engine.write({b"q" + KEY: b"rot"}, {}), tmp_path)
-    served = Served(tmp_path, monkeypatch)
-    page = served.ask(drive_ops.Pending())
+    edit_catalog(lambda engine: engine.write({b"q" + KEY: b"rot"}, {}), tmp_path)
+    served = ServerThread(tmp_path, monkeypatch)
+    page = served.ask(drive_ops.ListPending())
     assert isinstance(page, drive_ops.PendingPage)
     assert [entry.key for entry in page.entries] == [OTHER] and page.depth_repair == 1
-    assert served.ask(drive_ops.Enqueue(KEY, epoch(1), (4,))) == drive_ops.Done()
-    page = served.ask(drive_ops.Pending())
+    assert served.ask(drive_ops.EnqueueRepair(KEY, epoch(1), (4,))) == drive_ops.Done()
+    page = served.ask(drive_ops.ListPending())
     assert isinstance(page, drive_ops.PendingPage)
     assert [entry.missed for entry in page.entries] == [(4,), (3,)] and page.depth_repair == 2
     served.close()
 
 
-def test_a_rotten_row_of_a_shard_file_is_one_that_is_missing_for_a_census(
+def test_corrupt_shard_file_row_is_listed_as_missing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    first, data = Served(tmp_path, monkeypatch), b"d" * 16
+    first, data = ServerThread(tmp_path, monkeypatch), b"d" * 16
     first.ask(drive_ops.StageOpen(data, b"header"))
     first.ask(drive_ops.StageSync(data, 6))
     record = rec.Record(
@@ -595,30 +599,30 @@ def test_a_rotten_row_of_a_shard_file_is_one_that_is_missing_for_a_census(
         mtime_ns=1,
         parts=(rec.Part(1, 6, data, 1),),
     )
-    assert first.ask(drive_ops.Commit(KEY, rec.encode(record))) == drive_ops.Committed(
+    assert first.ask(drive_ops.Commit(KEY, rec.encode(record))) == drive_ops.CommitVote(
         True, epoch(1)
     )
     first.close()
-    rotten(lambda engine: engine.write({b"d" + data: b"rot"}, {}), tmp_path)
-    served = Served(tmp_path, monkeypatch)
-    walk = served.ask(drive_ops.Entries())
-    assert isinstance(walk, drive_ops.RawPage) and walk.entries[0].data == ((data, 0),)
+    edit_catalog(lambda engine: engine.write({b"d" + data: b"rot"}, {}), tmp_path)
+    served = ServerThread(tmp_path, monkeypatch)
+    page = served.ask(drive_ops.ListEntries())
+    assert isinstance(page, drive_ops.RawPage) and page.entries[0].data == ((data, 0),)
     served.close()
 
 
-def test_a_sweep_that_fails_leaves_no_list_that_grows_with_each_upload(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    first = Served(tmp_path, monkeypatch)
+def test_failed_sweep_does_not_leak_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    first = ServerThread(tmp_path, monkeypatch)
     first.ask(drive_ops.Read(KEY))
     first.close()
-    rotten(lambda engine: engine.write({b"mclean": None}, {}), tmp_path)  # as after a power-off
+    edit_catalog(
+        lambda engine: engine.write({b"mclean": None}, {}), tmp_path
+    )  # as after a power-off
 
     def failing(*_: object) -> int:
         raise OSError(errno.EIO, "Input/output error")
 
     monkeypatch.setattr(sweep, "sweep", failing)
-    served = Served(tmp_path, monkeypatch)
+    served = ServerThread(tmp_path, monkeypatch)
     served.ask(drive_ops.Read(KEY))
     for thread in threading.enumerate():
         if thread.name == "sweep":
@@ -626,14 +630,14 @@ def test_a_sweep_that_fails_leaves_no_list_that_grows_with_each_upload(
     store = served.server.store
     assert store is not None and store.files.seen is None
     served.close()
-    again = Served(tmp_path, monkeypatch)
+    again = ServerThread(tmp_path, monkeypatch)
     assert not again.server.store.catalog.was_clean, "the next start sweeps again"
     again.close()
 
 
 @pytest.mark.parametrize("call", ["preadv", "pwritev"])
-def test_the_serving_thread_moves_frames_only_while_that_is_quick(
-    served: Served, monkeypatch: pytest.MonkeyPatch, call: str
+def test_serving_thread_does_shard_io_only_while_it_is_fast(
+    served: ServerThread, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
     data, device = b"d" * 16, SimpleNamespace(now=0.0, takes_s=0.0, here=[])
     served.ask(drive_ops.StageOpen(data, b"header"))

@@ -1,4 +1,4 @@
-"""Counts of buckets on a drive: always what its registers say, through power-offs, rot and recounts under way."""
+"""Tests that a drive's bucket usage counters match its registers through power-offs, corruption and recounts."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DRIVE = bytes(16)
 
 
 class Drive:
-    """One catalog, its verbs, and what is expected of its tallies: read from the registers."""
+    """A catalog with its key operations. `held` computes the expected counters from the registers."""
 
     def __init__(self, disk: Disk | None = None) -> None:
         self.disk = disk or Disk(DRIVE)
@@ -44,10 +44,10 @@ class Drive:
         name = rec.catalog_key(bucket, key)
         record = self.record(rec.Kind.OBJECT, size)
         self.keys.commit(drive_ops.Commit(name, rec.encode(record)))
-        self.keys.decided(drive_ops.Decided(name, record.epoch))
+        self.keys.decided(drive_ops.MarkCommitted(name, record.epoch))
 
     def tallies(self) -> dict[str, UsageCounts]:
-        answer, _ = self.catalog.tallies.report(drive_ops.Tallies(BUCKETS))
+        answer, _ = self.catalog.tallies.report(drive_ops.ReadUsage(BUCKETS))
         assert isinstance(answer, drive_ops.BucketUsages)
         return dict(zip(BUCKETS, answer.tallies, strict=False))
 
@@ -77,7 +77,7 @@ class Drive:
 
 
 def step(drive: Drive, rng: random.Random) -> None:
-    """One verb on one key, as any coordinator might send it, now and then twice."""
+    """Applies one random operation to a random key."""
     bucket, key = rng.choice(["one", "two"]), rng.choice("abcde")
     name = rec.catalog_key(bucket, key)
     if rng.random() < 0.2:
@@ -92,13 +92,13 @@ def step(drive: Drive, rng: random.Random) -> None:
             record = drive.record(kind, size, base)
             drive.keys.commit(drive_ops.Commit(name, rec.encode(record)))
         case 2 | 3:
-            drive.keys.decided(drive_ops.Decided(name, rng.choice(known)))
+            drive.keys.decided(drive_ops.MarkCommitted(name, rng.choice(known)))
         case 4:
             record = drive.record(kind, size)
             drive.keys.repair(drive_ops.Repair(name, rec.encode(record)))
         case 5:
             remove = rng.choice([drive.keys.discard, drive.keys.collect])
-            op = drive_ops.Discard if remove == drive.keys.discard else drive_ops.Collect
+            op = drive_ops.Discard if remove == drive.keys.discard else drive_ops.CollectTombstones
             try:
                 remove(op(name, rng.choice(known)))  # type: ignore[arg-type,operator]
             except DriveError as error:
@@ -106,7 +106,7 @@ def step(drive: Drive, rng: random.Random) -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_tallies_are_what_the_registers_say(seed: int) -> None:
+def test_counters_match_the_registers(seed: int) -> None:
     rng = random.Random(seed)
     drive = Drive()
     for _ in range(300):
@@ -124,11 +124,11 @@ def test_tallies_are_what_the_registers_say(seed: int) -> None:
     assert drive.tallies() == drive.held()
 
 
-def test_a_recount_under_way_takes_in_what_changes_on_both_sides_of_its_place() -> None:
+def test_recount_includes_changes_on_both_sides_of_its_cursor() -> None:
     drive = Drive()
     for key in "bdfh":
         drive.put("one", key, 10)
-    drive.catalog.tallies.change(b"one\0none", rec.NOTHING, (95, 59))  # wrong by whatever cause
+    drive.catalog.tallies.change(b"one\0none", rec.NOTHING, (95, 59))  # make the counter wrong
     assert not drive.recount(keys=2).done
     for key in "acgi":
         drive.put("one", key, 100)
@@ -141,7 +141,7 @@ def test_a_recount_under_way_takes_in_what_changes_on_both_sides_of_its_place() 
     assert drive.tallies() == drive.held()
 
 
-def test_a_catalog_from_before_there_were_tallies_tells_nothing_until_it_is_counted() -> None:
+def test_catalog_without_counters_reports_none_until_recounted() -> None:
     drive = Drive()
     drive.put("one", "a", 5)
     drive.catalog.write_out()
@@ -153,15 +153,15 @@ def test_a_catalog_from_before_there_were_tallies_tells_nothing_until_it_is_coun
 
 
 @pytest.mark.parametrize("row", [rows.USAGE + b"one", rows.ROW_COUNTED])
-def test_rotten_tallies_are_counted_anew(row: bytes) -> None:
+def test_corrupt_counters_are_recounted(row: bytes) -> None:
     drive = Drive()
     drive.put("one", "a", 5)
     drive.catalog.write_out()
-    drive.disk.engine.write({row: b"rotten"}, {})
+    drive.disk.engine.write({row: b"corrupt"}, {})
     drive.open()
     assert drive.tallies() == {}
     drive.catalog.write_out()
-    drive.open()  # nor are they believed after another start
+    drive.open()  # the counters stay invalid after a restart
     assert drive.tallies() == {}
     assert drive.recount().done
     drive.catalog.write_out()
@@ -169,12 +169,12 @@ def test_rotten_tallies_are_counted_anew(row: bytes) -> None:
     assert drive.tallies() == drive.held()
 
 
-def test_a_rotten_register_that_is_rebuilt_puts_the_tallies_in_doubt() -> None:
+def test_repairing_a_corrupt_register_invalidates_the_counters() -> None:
     drive = Drive()
     drive.put("one", "a", 5)
     drive.catalog.write_out()
     name = rec.catalog_key("one", "a")
-    drive.disk.engine.write({rows.REGISTER + name: b"rotten"}, {})
+    drive.disk.engine.write({rows.REGISTER + name: b"corrupt"}, {})
     record = drive.record(rec.Kind.OBJECT, 6)
     drive.keys.repair(drive_ops.Repair(name, rec.encode(record), highest=record.epoch))
     assert drive.tallies() == {}

@@ -35,7 +35,7 @@ def test_unknown_backend_is_refused() -> None:
 
 
 def loaded_with(monkeypatch: pytest.MonkeyPatch, load: Any) -> Any:
-    """The module once more, with `load(dlopen, name)` for each library that it asks for."""
+    """Reimports the codec module, with `load(dlopen, name)` called for each library that it opens."""
     dlopen = cffi.FFI.dlopen
     spec = importlib.util.find_spec(module.__name__)
     again = importlib.util.module_from_spec(spec)
@@ -45,7 +45,7 @@ def loaded_with(monkeypatch: pytest.MonkeyPatch, load: Any) -> Any:
 
 
 @pytest.mark.parametrize("there", ["libabsent.so.0", "libc.so.6"])
-def test_without_a_library_zfec_computes(there: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_zfec_is_the_fallback_without_isa_l(there: str, monkeypatch: pytest.MonkeyPatch) -> None:
     codec = loaded_with(monkeypatch, lambda dlopen, _: dlopen(there))
     assert codec.Codec(2, 4).backend == codec.backend_name() == "zfec"
     with pytest.raises(BackendUnavailable):
@@ -53,7 +53,7 @@ def test_without_a_library_zfec_computes(there: str, monkeypatch: pytest.MonkeyP
 
 
 class Spoiled:
-    """The real library, which now and then turns one bit: in every other call, from `first` on."""
+    """Wraps the real library and flips one bit in every other call, starting with call `first`."""
 
     def __init__(self, library: Any, first: int | None) -> None:
         self._library = library
@@ -108,8 +108,8 @@ def test_more_than_k_prefers_data(backend: str) -> None:
     data, parity = [b"ab", b"cd"], [bytearray(2), bytearray(2)]
     codec.encode(data, parity)
     out = [bytearray(2) for _ in range(4)]
-    rotten = {3: b"??", 1: data[1], 0: data[0]}
-    codec.reconstruct(rotten, [0, 1, 2, 3], out)
+    available = {3: b"??", 1: data[1], 0: data[0]}
+    codec.reconstruct(available, [0, 1, 2, 3], out)
     assert out == [*data, *parity]
 
 
@@ -144,7 +144,7 @@ def test_rows_that_do_not_fit_are_refused(backend: str) -> None:
         codec.encode([b"ab"], [bytearray(2), bytearray(2)])
     with pytest.raises(RowsError, match="2 shards wanted"):
         codec.reconstruct({0: b"ab", 1: b"cd"}, [2, 3], [bytearray(2)])
-    with pytest.raises(RowsError, match="wanted twice"):
+    with pytest.raises(RowsError, match="twice"):
         codec.reconstruct({0: b"ab", 1: b"cd"}, [3] * 50, [bytearray(2) for _ in range(50)])
     with pytest.raises(RowsError, match="shard 4 of 4"):
         codec.reconstruct({0: b"ab", 4: b"cd"}, [2], [bytearray(2)])
@@ -170,7 +170,7 @@ def test_encoding_releases_the_interpreter_lock(backend: str) -> None:
     thread = threading.Thread(target=other)
     thread.start()
     before = sys.getswitchinterval()
-    # With forced switches this far apart, the other thread runs only if encoding gives way.
+    # With this switch interval, the other thread runs only if encoding releases the GIL.
     sys.setswitchinterval(1000)
     try:
         go.release()

@@ -48,7 +48,7 @@ def test_any_flipped_bit_of_a_header_is_found() -> None:
 
 
 @pytest.mark.parametrize("encoded", [b"", bytes(HEADER_BYTES), HEADER.encode()[:-1]])
-def test_what_is_no_header(encoded: bytes) -> None:
+def test_invalid_headers_are_rejected(encoded: bytes) -> None:
     with pytest.raises(ShardHeaderError):
         ShardHeader.decode(encoded)
 
@@ -60,7 +60,7 @@ def test_what_is_no_header(encoded: bytes) -> None:
         ("shard", 16, "shard 16 of 16"),
         ("k", 3, "more than half"),
         ("n", 17, "1 to 16"),
-        ("block_bytes", 64, "blocks of 64"),
+        ("block_bytes", 64, "block size is 64"),
         ("size_bytes", -1, "object of -1"),
         ("stripe_data_bytes", 0, "stripes of 0"),
     ],
@@ -71,7 +71,7 @@ def test_impossible_headers_are_not_written(field: str, value: object, reason: s
         ShardHeader(**{**fields, field: value}).encode()
 
 
-def test_a_version_from_the_future_is_named() -> None:
+def test_newer_header_version_is_reported() -> None:
     body = bytearray(HEADER.encode()[:-8])
     body[8] = 2
     with pytest.raises(ShardHeaderError, match="format version 2"):
@@ -89,7 +89,7 @@ def test_any_flipped_bit_of_a_frame_is_found(size: int) -> None:
         frame[position] ^= 0x10
 
 
-def test_a_misplaced_block_is_as_bad_as_a_rotten_one() -> None:
+def test_misplaced_block_fails_verification() -> None:
     frame = sealed(b"payload")
     assert verify(frame, data_id=DATA_ID, shard=3, block=7)
     assert not verify(frame, data_id=DATA_ID[::-1], shard=3, block=7)
@@ -114,8 +114,8 @@ def test_inline_is_the_same_frame_as_block_0() -> None:
     assert not verify_inline(inline[:-1] + b"X", data_id=DATA_ID, shard=3)
 
 
-def test_what_cannot_be_sealed() -> None:
-    with pytest.raises(FrameError, match="no room"):
+def test_seal_rejects_invalid_input() -> None:
+    with pytest.raises(FrameError, match="too short"):
         seal(memoryview(bytearray(15)), data_id=DATA_ID, shard=0, block=0)
     with pytest.raises(FrameError, match="15 bytes"):
         seal_inline(b"", data_id=DATA_ID[1:], shard=0)

@@ -23,7 +23,7 @@ def test_quorums(k: int, n: int, write: int, read: int) -> None:
     assert (geometry.m, geometry.write_quorum, geometry.read_quorum) == (n - k, write, read)
 
 
-def test_a_reader_of_any_parity_meets_a_writer_of_any_other() -> None:
+def test_read_and_write_quorums_intersect_for_any_parity() -> None:
     for n in range(1, 17):
         for k in range(n - n // 2, n + 1):
             geometry = Geometry(k=k, n=n)
@@ -57,15 +57,15 @@ def test_default_parity(nodes: int, drives: int, parity: int) -> None:
     assert default_parity(nodes, drives) == parity
 
 
-def test_default_parity_keeps_its_promise_from_four_nodes_on() -> None:
+def test_default_parity_tolerates_node_failures_from_four_nodes_on() -> None:
     for nodes in range(4, 17):
         for drives in range(1, 16 // nodes + 1):
             figures = tolerance(nodes, drives)
             assert figures.read_nodes_dark >= 2
             assert figures.write_nodes_dark >= 1
             spare = figures.write_drives_dark - drives
-            # Of four drives a majority is three: four single drives can lose one node, no more.
-            assert spare >= (1 if nodes * drives > 4 else 0), "one node and more drives dark"
+            # Four single-drive nodes need a majority of three, so they tolerate only one failure.
+            assert spare >= (1 if nodes * drives > 4 else 0), "one node and further drives offline"
 
 
 def test_four_nodes_of_four_are_one_set() -> None:

@@ -1,4 +1,4 @@
-"""Bytes that stored objects depend on. A change that alters them makes old data unreadable."""
+"""Checks the erasure code, frames and placement against golden files. A change would make stored data unreadable."""
 
 from __future__ import annotations
 

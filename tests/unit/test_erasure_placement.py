@@ -39,7 +39,7 @@ def test_slot_and_shard_are_inverse() -> None:
             assert [shard_of_slot(slot, turned, drives, n) for slot in slots] == list(range(n))
 
 
-def test_place_puts_it_together() -> None:
+def test_place_combines_set_and_rotation() -> None:
     placement = place(CLUSTER, "b", "k", sets=7, nodes_in_set=8, drives_per_node=2)
     assert placement == Placement(
         set_index=set_of(CLUSTER, "b", "k", 7),
@@ -80,9 +80,11 @@ def test_pools_take_their_share_and_a_change_moves_no_other_keys() -> None:
     before, after = pools(100, 100), pools(100, 100, 200)
     assert 1800 < Counter(before)[0] < 2200
     assert 1800 < Counter(after)[2] < 2200
-    assert all(new in (old, 2) for old, new in zip(before, after, strict=True)), "they only join"
+    assert all(new in (old, 2) for old, new in zip(before, after, strict=True)), (
+        "keys move only to the new pool"
+    )
     drained = pools(100, 100, 0)
-    assert drained == before, "who leaves the newest pool goes home"
+    assert drained == before, "keys of a drained pool return to their previous pools"
     without_first = pools(0, 100, 200)
     assert 0 not in without_first
     assert set(pools(0, 0, 5)) == {2}

@@ -1,4 +1,4 @@
-"""Read plans on the 4 x 4 cluster: node j has shards 4j to 4j+3, node 0 asks unless it says so."""
+"""Tests read plans on a 4 x 4 cluster. Node j has shards 4j to 4j+3, and node 0 is the default reader."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from erasure.plan import ReadPlan, ShardSource, plan_read, replace
 
 
 def sources(
-    *, me: int = 0, dark: Sequence[int] = (), lost: Sequence[int] = (), slow: Sequence[int] = ()
+    *, me: int = 0, offline: Sequence[int] = (), lost: Sequence[int] = (), slow: Sequence[int] = ()
 ) -> list[ShardSource]:
     return [
         ShardSource(
@@ -21,7 +21,7 @@ def sources(
             cost=50.0 if shard // 4 in slow else 1.0,
         )
         for shard in range(16)
-        if shard // 4 not in dark and shard not in lost
+        if shard // 4 not in offline and shard not in lost
     ]
 
 
@@ -46,7 +46,7 @@ def test_local_parity_saves_a_peer() -> None:
     assert plan.missing_data == (4, 5, 6, 7)
 
 
-def test_a_whole_parity_peer_beats_two_peers() -> None:
+def test_one_parity_peer_is_preferred_over_two_peers() -> None:
     assert asked(plan_read(sources(lost=[5]), 8)) == {0: (0, 1, 2, 3), 2: (8, 9, 10, 11)}
 
 
@@ -58,10 +58,10 @@ def test_a_lost_local_shard_costs_one_shard_of_a_second_peer() -> None:
 
 def test_slow_peers_come_last_even_if_they_have_the_data() -> None:
     assert asked(plan_read(sources(slow=[1]), 8)) == {0: (0, 1, 2, 3), 2: (8, 9, 10, 11)}
-    assert asked(plan_read(sources(slow=[1], dark=[2, 3]), 8)).keys() == {0, 1}
+    assert asked(plan_read(sources(slow=[1], offline=[2, 3]), 8)).keys() == {0, 1}
 
 
-def test_a_slow_local_drive_is_passed_over() -> None:
+def test_slow_local_drive_is_skipped() -> None:
     held = [
         ShardSource(shard=s.shard, node=s.node, local=s.local, cost=90.0 if s.shard == 1 else 1.0)
         for s in sources()
@@ -69,29 +69,29 @@ def test_a_slow_local_drive_is_passed_over() -> None:
     assert 1 not in plan_read(held, 8).shards
 
 
-def test_two_dark_nodes_leave_enough_and_three_do_not() -> None:
-    assert asked(plan_read(sources(dark=[1, 2]), 8)) == {0: (0, 1, 2, 3), 3: (12, 13, 14, 15)}
+def test_two_offline_nodes_leave_enough_shards_and_three_do_not() -> None:
+    assert asked(plan_read(sources(offline=[1, 2]), 8)) == {0: (0, 1, 2, 3), 3: (12, 13, 14, 15)}
     with pytest.raises(NotEnoughShards) as caught:
-        plan_read(sources(dark=[1, 2, 3]), 8)
+        plan_read(sources(offline=[1, 2, 3]), 8)
     assert (caught.value.have, caught.value.need) == (4, 8)
 
 
 def test_two_sources_of_one_shard_count_once() -> None:
-    held = sources(dark=[1, 2, 3])
+    held = sources(offline=[1, 2, 3])
     copies = [ShardSource(shard=s.shard, node=1, local=False, cost=0.1) for s in held]
     with pytest.raises(NotEnoughShards):
         plan_read([*held, *copies], 8)
     assert asked(plan_read([*copies, *held], 4)) == {0: (0, 1, 2, 3)}
 
 
-def test_replacing_a_dark_peer() -> None:
+def test_replacing_an_offline_peer() -> None:
     available = sources()
     plan = plan_read(available, 8)
     spare = replace(plan, [4, 5, 6, 7], available)
     assert [s.shard for s in spare] == [8, 9, 10, 11]
 
 
-def test_replacing_one_shard_prefers_a_peer_that_answers() -> None:
+def test_replacing_one_shard_prefers_a_peer_already_in_use() -> None:
     available = [s for s in sources() if s.shard not in (8, 9, 10)]
     plan = plan_read(available, 10)
     assert asked(plan) == {0: (0, 1, 2, 3), 1: (4, 5, 6, 7), 3: (12, 13)}
@@ -99,16 +99,16 @@ def test_replacing_one_shard_prefers_a_peer_that_answers() -> None:
     assert [s.shard for s in spare] == [14], "a local drive failed; node 3 answers already"
 
 
-def test_peers_that_failed_are_asked_last() -> None:
+def test_failed_peers_are_tried_last() -> None:
     available = sources()
     plan = plan_read(available, 9)
     assert asked(plan)[2] == (8,)
     assert [s.shard for s in replace(plan, [8], available)] == [12]
-    assert [s.shard for s in replace(plan, [8], sources(dark=[3]))] == [9]
+    assert [s.shard for s in replace(plan, [8], sources(offline=[3]))] == [9]
 
 
 def test_replacements_run_out() -> None:
-    available = sources(dark=[2, 3])
+    available = sources(offline=[2, 3])
     plan = plan_read(available, 8)
     assert replace(plan, [4, 5], available) == ()
     assert replace(plan, [], sources()) == ()
@@ -116,7 +116,7 @@ def test_replacements_run_out() -> None:
 
 
 def at_two_sites(found: list[ShardSource]) -> list[ShardSource]:
-    """Nodes 0 and 3 stand at one, 1 and 2 at the other."""
+    """Puts nodes 0 and 3 at the local site, and nodes 1 and 2 at a remote one."""
     return [
         ShardSource(shard=s.shard, node=s.node, local=s.local, cost=s.cost, far=s.node in (1, 2))
         for s in found
@@ -128,7 +128,7 @@ def test_near_parity_is_read_before_far_data() -> None:
     assert asked(plan_read(at_two_sites(sources(slow=[3])), 8)).keys() == {0, 1}
 
 
-def test_a_lost_shard_is_replaced_near_by_while_there_are_some() -> None:
+def test_replacements_prefer_the_local_site() -> None:
     available = at_two_sites(sources())
     plan = plan_read(available, 5)
     assert asked(plan) == {0: (0, 1, 2, 3), 3: (12,)}

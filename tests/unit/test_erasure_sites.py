@@ -1,4 +1,4 @@
-"""How sets are spread over sites, and what the loss of one leaves."""
+"""Tests how erasure sets are spread over sites, and what survives the loss of a site."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def equal(nodes: int, sites: int) -> tuple[str, ...]:
     return tuple("abcdefgh"[node * sites // nodes] for node in range(nodes))
 
 
-def test_without_sites_everything_is_as_it_was() -> None:
+def test_order_and_parity_are_unchanged_without_sites() -> None:
     for nodes, drives in itertools.product((1, 2, 3, 4, 6, 8, 16, 20, 32), (1, 2, 4)):
         if nodes * drives > 1:
             assert interleave_sites(range(nodes), ()) == tuple(range(nodes))
@@ -34,7 +34,7 @@ def test_every_set_of_a_large_cluster_has_an_even_share_of_each_site(
 ) -> None:
     order = interleave_sites(range(len(sites)), sites)
     assert sorted(order) == list(range(len(sites)))
-    assert order[0] == 0  # the first listed node has the first slot, as ever
+    assert order[0] == 0  # the first listed node keeps the first slot
     sets = layout([1] * len(sites))
     for site, members in itertools.product(set(sites), sets):
         share = sum(sites[order[node]] == site for node, _ in members)
@@ -56,7 +56,7 @@ def test_every_set_of_a_large_cluster_has_an_even_share_of_each_site(
         ("a" * 8 + "b" * 8 + "c" * 8, 4, 4, "abc", "abc"),
     ],
 )
-def test_the_default_parity_makes_up_for_every_site_that_it_can(
+def test_default_parity_tolerates_site_loss_where_possible(
     sites: str, drives: int, parity: int, readable: str, writable: str
 ) -> None:
     assert pool_parity(len(sites), drives, sites) == parity
@@ -67,7 +67,7 @@ def test_the_default_parity_makes_up_for_every_site_that_it_can(
     assert {loss.site: loss.nodes for loss in found} == Counter(sites)
 
 
-def test_the_share_of_a_site_is_that_of_the_set_that_has_most_there() -> None:
+def test_site_share_is_the_maximum_over_all_sets() -> None:
     assert site_drives(4, "aabb") == {"a": 8, "b": 8}
     assert site_drives(1, ("a",) * 9 + ("b",) * 11) == {"a": 5, "b": 6}  # sets of ten nodes
     assert site_drives(4, ()) == {}

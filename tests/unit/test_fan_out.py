@@ -1,4 +1,4 @@
-"""Enough of many answers: in the order they come, within the bound, and nobody complains of those that come late."""
+"""Tests `FanOut`, which waits until enough of several concurrent calls have completed."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ async def waited(
     return outcome, round(CLOCK.monotonic() - began, 6)
 
 
-def test_it_ends_when_enough_are_in_and_keeps_the_order_they_came_in() -> None:
-    async def story() -> None:
+def test_wait_ends_with_enough_results_in_arrival_order() -> None:
+    async def scenario() -> None:
         fan_out: FanOut[str, str] = FanOut()
         fan_out.add_all({"a": soon(0.3, "A"), "b": soon(0.1, "B"), "c": soon(0.2, "C")})
         fan_out.add("d", soon(9, "D"))
@@ -53,36 +53,36 @@ def test_it_ends_when_enough_are_in_and_keeps_the_order_they_came_in() -> None:
         assert fan_out.pending == {"d"}
         assert await waited(fan_out, at_least(fan_out, 4)) == (True, 8.7)
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_it_ends_when_nothing_is_pending_though_never_enough() -> None:
-    async def story() -> None:
+def test_wait_ends_when_no_call_is_pending() -> None:
+    async def scenario() -> None:
         fan_out: FanOut[str, str] = FanOut()
         fan_out.add_all({"a": soon(0.1, TargetFailed()), "b": soon(0.2, "B")})
         assert await waited(fan_out, at_least(fan_out, 2)) == (False, 0.2)
         assert list(fan_out.errors) == ["a"] and list(fan_out.results) == ["b"]
-        # Asked again elsewhere: the later answer takes the place of the error.
+        # The result of a retry replaces the earlier error.
         fan_out.add("a", soon(0.1, "A"))
         assert await waited(fan_out, at_least(fan_out, 2)) == (True, 0.1)
         assert not fan_out.errors
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 @pytest.mark.parametrize("within_s", [0.5, 0.0, -1.0])
-def test_it_ends_when_the_time_is_up(within_s: float) -> None:
-    async def story() -> None:
+def test_wait_ends_at_the_timeout(within_s: float) -> None:
+    async def scenario() -> None:
         fan_out: FanOut[str, str] = FanOut()
         fan_out.add("a", soon(1e6, "A"))
         expected = (False, max(0.0, within_s))
         assert await waited(fan_out, at_least(fan_out, 1), within_s) == expected
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_answers_that_are_there_already_cost_no_wait() -> None:
-    async def story() -> None:
+def test_completed_calls_need_no_wait() -> None:
+    async def scenario() -> None:
         fan_out: FanOut[str, str] = FanOut()
         ready: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         ready.set_result("A")
@@ -90,13 +90,13 @@ def test_answers_that_are_there_already_cost_no_wait() -> None:
         assert await waited(fan_out, at_least(fan_out, 1)) == (True, 0.0)
         assert await waited(FanOut(), lambda: False) == (False, 0.0)
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_late_failures_are_nobodys_complaint_and_cancelling_the_wait_cancels_no_call() -> None:
-    """run_virtual fails on anything the loop has to complain about."""
+def test_late_failures_are_not_logged_and_cancelling_the_wait_cancels_no_call() -> None:
+    """`run_virtual` fails on any error that the loop reports."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         fan_out: FanOut[str, str] = FanOut()
         answer = soon(0.5, "A")
         fan_out.add_all({"a": answer, "b": soon(0.6, TargetFailed()), "c": soon(0.7, "C")})
@@ -110,4 +110,4 @@ def test_late_failures_are_nobodys_complaint_and_cancelling_the_wait_cancels_no_
         await asyncio.sleep(1)
         gc.collect()
 
-    run_virtual(story())
+    run_virtual(scenario())

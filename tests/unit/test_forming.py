@@ -1,4 +1,4 @@
-"""Forming a cluster, joining it, waiting for it, and what must never be written to."""
+"""Tests cluster bootstrap: initializing, joining, waiting, and drives that must never be written to."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from node.cluster.topology import build_topology
 from node.drives.boot import Kind, replacements
 from node.drives.format import FormatError, State
 from node.errors import ClientError, DriveFailed, HoldfastError
-from tests.unit.forming_world import PowerOff, World
+from tests.unit.bootstrap_cluster import BootstrapCluster, PowerOff
 
 DRIVES = [(f"node{node}:9002", drive) for node in range(1, 5) for drive in range(4)]
 
 
-async def test_four_nodes_form_one_cluster() -> None:
-    world = World()
+async def test_four_nodes_bootstrap_one_cluster() -> None:
+    world = BootstrapCluster()
     cluster = await world.form()
     formats = [world.format(*drive) for drive in DRIVES]
     assert {value.cluster_id for value in formats} == {cluster.cluster_id}
@@ -26,48 +26,48 @@ async def test_four_nodes_form_one_cluster() -> None:
     assert (cluster.pool.parity, cluster.durability) == (8, "strict")
 
 
-async def test_a_node_alone_forms_without_peers() -> None:
-    world = World("/data/disk{1...4}")
+async def test_single_node_bootstraps_without_peers() -> None:
+    world = BootstrapCluster("/data/disk{1...4}")
     cluster = await world.form()
     assert cluster.pool.parity == 2
     assert cluster.pool.nodes == ("local:9002",)
 
 
-async def test_the_first_node_waits_until_every_drive_answers() -> None:
-    world = World()
-    world.dark = {"node3:9002"}
-    forming, clock, log = world.node("node1:9002")
-    task = asyncio.create_task(forming.run())
+async def test_first_node_waits_until_every_drive_responds() -> None:
+    world = BootstrapCluster()
+    world.offline = {"node3:9002"}
+    bootstrap, clock, log = world.node("node1:9002")
+    task = asyncio.create_task(bootstrap.run())
     await clock.slept(30)
     assert world.writes == 0
     assert not task.done()
-    (lines,) = log.awaited()  # nothing has changed in 15 s
-    assert "node3:9002/data/disk1: does not answer" in lines[0]
+    (lines,) = log.awaited()  # logged once in 15 s, because nothing changed
+    assert "node3:9002/data/disk1: does not respond" in lines[0]
     assert "and 3 more of this node" in lines[0] and len(lines) == 1
-    world.dark.add("node4:9002")
+    world.offline.add("node4:9002")
     await clock.slept(clock.sleeps + 3)
     assert len(log.awaited()) == 2
-    await clock.slept(clock.sleeps + 150)  # of half a second
+    await clock.slept(clock.sleeps + 150)  # each sleep is 0.5 s
     assert len(log.awaited()) == 3
-    world.dark.clear()
+    world.offline.clear()
     await task
     assert all(world.content.values())
 
 
-async def test_other_nodes_never_form() -> None:
-    world = World()
-    world.dark = {"node1:9002"}
-    forming, clock, _ = world.node("node2:9002")
-    task = asyncio.create_task(forming.run())
+async def test_only_the_first_node_bootstraps() -> None:
+    world = BootstrapCluster()
+    world.offline = {"node1:9002"}
+    bootstrap, clock, _ = world.node("node2:9002")
+    task = asyncio.create_task(bootstrap.run())
     await clock.slept(20)
     task.cancel()
     assert world.writes == 0
-    assert "node1:9002 forms the cluster" in forming.waiting_for[-1]
+    assert "node1:9002 forms the cluster" in bootstrap.waiting_for[-1]
 
 
 @pytest.mark.parametrize("writes", range(32))
-async def test_forming_is_resumed_after_a_power_off_at_every_write(writes: int) -> None:
-    world = World()
+async def test_bootstrap_resumes_after_a_power_off_at_every_write(writes: int) -> None:
+    world = BootstrapCluster()
     world.writes_left = writes
     with pytest.raises(PowerOff):
         await world.node("node1:9002")[0].run()
@@ -81,229 +81,231 @@ async def test_forming_is_resumed_after_a_power_off_at_every_write(writes: int) 
     assert all(cluster.generation_at(*drive) == 0 for drive in DRIVES)
 
 
-async def test_a_half_formed_cluster_is_not_taken_for_a_formed_one() -> None:
-    world = World()
+async def test_partial_bootstrap_is_not_taken_as_complete() -> None:
+    world = BootstrapCluster()
     world.writes_left = 10
     with pytest.raises(PowerOff):
         await world.node("node1:9002")[0].run()
     world.writes_left = None
-    forming, clock, _ = world.node("node2:9002")  # its drives are written, two of node3 are not
-    task = asyncio.create_task(forming.run())
+    bootstrap, clock, _ = world.node(
+        "node2:9002"
+    )  # its drives are formatted, two of node3's are not
+    task = asyncio.create_task(bootstrap.run())
     await clock.slept(5)
     assert not task.done()
     task.cancel()
 
 
 async def test_a_formatted_node_starts_without_any_peer() -> None:
-    world = World()
+    world = BootstrapCluster()
     cluster = await world.form()
-    world.dark = {"node1:9002", "node2:9002", "node3:9002"}
-    forming, clock, _ = world.node("node4:9002")
-    assert (await forming.run()).pools == cluster.pools
+    world.offline = {"node1:9002", "node2:9002", "node3:9002"}
+    bootstrap, clock, _ = world.node("node4:9002")
+    assert (await bootstrap.run()).pools == cluster.pools
     assert clock.sleeps == 0
 
 
 async def test_a_hung_drive_does_not_keep_its_node_from_starting() -> None:
-    world = World()
+    world = BootstrapCluster()
     await world.form()
     world.broken["node2:9002", 1] = HoldfastError("deadline")
-    forming, _, _ = world.node("node2:9002")
-    await forming.run()
-    kinds = [finding.kind for finding in forming.local]
+    bootstrap, _, _ = world.node("node2:9002")
+    await bootstrap.run()
+    kinds = [finding.kind for finding in bootstrap.local]
     assert kinds == [Kind.OURS, Kind.SILENT, Kind.OURS, Kind.OURS]
 
 
-async def test_a_directory_that_is_not_there_is_said_to_be_missing_and_what_to_do() -> None:
-    world = World()
+async def test_missing_directory_is_reported_with_a_remedy() -> None:
+    world = BootstrapCluster()
     world.broken["node1:9002", 1] = DriveFailed("not_found", "reading the directory: ENOENT")
-    forming, clock, _ = world.node("node1:9002")
-    task = asyncio.create_task(forming.run())
+    bootstrap, clock, _ = world.node("node1:9002")
+    task = asyncio.create_task(bootstrap.run())
     await clock.slept(2)
-    assert forming.waiting_for == (
-        "node1:9002/data/disk2: there is no such directory: mount the drive there, or make the directory",
+    assert bootstrap.waiting_for == (
+        "node1:9002/data/disk2: no such directory: mount the drive there, or create the directory",
     )
     task.cancel()
 
 
-async def test_an_empty_directory_of_a_formed_cluster_stays_out() -> None:
-    world = World()
+async def test_empty_directory_is_not_used_until_accepted() -> None:
+    world = BootstrapCluster()
     await world.form()
     world.content["node2:9002", 1] = b""
-    forming, _, _ = world.node("node2:9002")
-    await forming.run()
+    bootstrap, _, _ = world.node("node2:9002")
+    await bootstrap.run()
     assert world.content["node2:9002", 1] == b""
-    assert "`holdfast drive accept node2:9002:/data/disk2`" in forming.waiting_for[0]
-    assert forming.left_empty == {1}
-    await forming.accept(1)
-    assert not forming.left_empty
+    assert "`holdfast drive accept node2:9002:/data/disk2`" in bootstrap.waiting_for[0]
+    assert bootstrap.left_empty == {1}
+    await bootstrap.accept(1)
+    assert not bootstrap.left_empty
 
 
 async def test_drives_that_are_about_to_be_formatted_need_no_operator() -> None:
-    """Peers remember what is said of them, and `drive accept` means something else for one that has forgotten."""
-    world = World()
-    forming, clock, _ = world.node("node2:9002")
-    waiting = asyncio.create_task(forming.run())
+    """Peers remember a drive's reported state, and `drive accept` has another meaning for a rolled-back drive."""
+    world = BootstrapCluster()
+    bootstrap, clock, _ = world.node("node2:9002")
+    waiting = asyncio.create_task(bootstrap.run())
     await clock.slept(2)
-    assert forming.is_empty(1) and not forming.left_empty
+    assert bootstrap.is_empty(1) and not bootstrap.left_empty
     await world.node("node1:9002")[0].run()
     await waiting
     world.content["node2:9002", 1] = b""
     world.mounts = {"/data/disk2"}
     meanwhile = []
-    world.on_write = lambda: meanwhile.append(forming.left_empty)
-    await forming.review()
+    world.on_write = lambda: meanwhile.append(bootstrap.left_empty)
+    await bootstrap.review()
     assert meanwhile and not any(meanwhile)
 
 
 async def test_an_empty_drive_that_is_a_mount_gets_a_new_id() -> None:
-    world = World()
+    world = BootstrapCluster()
     old = await world.form()
     world.content["node2:9002", 1] = b""
     world.mounts = {"/data/disk2"}
-    forming, _, _ = world.node("node2:9002")
-    cluster = await forming.run()
+    bootstrap, _, _ = world.node("node2:9002")
+    cluster = await bootstrap.run()
     fresh = world.format("node2:9002", 1)
     assert fresh.drive_id != old.drive_at("node2:9002", 1)
     assert cluster.generation_at("node2:9002", 1) == 1
-    assert forming.local[1].kind is Kind.OURS
-    # Its neighbours know it too, and peers learn it.
+    assert bootstrap.local[1].kind is Kind.OURS
+    # The node's other drives record the new id, and peers learn it.
     assert world.format("node2:9002", 0).drive_at("node2:9002", 1) == fresh.drive_id
     other, _, _ = world.node("node1:9002")
     await other.run()
-    heard = []
-    other.on_change(lambda found, _: heard.append(found.drive_at("node2:9002", 1)))
+    seen = []
+    other.on_change(lambda found, _: seen.append(found.drive_at("node2:9002", 1)))
     other.learn(cluster)
-    assert heard[-1] == fresh.drive_id
+    assert seen[-1] == fresh.drive_id
     await other.review()
     assert world.format("node1:9002", 3).drive_at("node2:9002", 1) == fresh.drive_id
 
 
-async def test_what_peers_tell_while_drives_are_written_is_kept() -> None:
-    world = World()
+async def test_drive_replacements_learned_during_a_write_are_kept() -> None:
+    world = BootstrapCluster()
     await world.form()
-    forming, _, _ = world.node("node1:9002")
-    cluster = await forming.run()
+    bootstrap, _, _ = world.node("node1:9002")
+    cluster = await bootstrap.run()
     first = cluster.with_drive("node2:9002", 1, "0a" * 16)
     second = first.with_drive("node3:9002", 2, "0b" * 16)
-    forming.learn(first)
-    heard = []
-    forming.on_change(lambda found, _: heard.append(found.generation_at("node3:9002", 2)))
-    world.on_write = lambda: forming.learn(second)
-    await forming.review()
-    assert heard == [0, 1]
-    assert forming.cluster is not None
-    assert forming.cluster.drive_at("node3:9002", 2) == "0b" * 16
+    bootstrap.learn(first)
+    seen = []
+    bootstrap.on_change(lambda found, _: seen.append(found.generation_at("node3:9002", 2)))
+    world.on_write = lambda: bootstrap.learn(second)
+    await bootstrap.review()
+    assert seen == [0, 1]
+    assert bootstrap.cluster is not None
+    assert bootstrap.cluster.drive_at("node3:9002", 2) == "0b" * 16
 
 
 async def test_a_drive_is_accepted_by_name() -> None:
-    world = World()
+    world = BootstrapCluster()
     await world.form()
     world.content["node2:9002", 3] = b""
-    forming, _, _ = world.node("node2:9002")
-    await forming.run()
-    heard = []
-    forming.on_change(lambda _, local: heard.append(local[3].kind))
-    finding = await forming.accept(3)
+    bootstrap, _, _ = world.node("node2:9002")
+    await bootstrap.run()
+    seen = []
+    bootstrap.on_change(lambda _, local: seen.append(local[3].kind))
+    finding = await bootstrap.accept(3)
     assert finding.kind is Kind.OURS
     assert world.format("node2:9002", 3).state is State.FORMED
-    assert heard == [Kind.EMPTY, Kind.OURS]
-    assert forming.waiting_for == ()
+    assert seen == [Kind.EMPTY, Kind.OURS]
+    assert bootstrap.waiting_for == ()
 
 
 async def test_a_foreign_drive_cannot_be_accepted() -> None:
-    world = World()
+    world = BootstrapCluster()
     await world.form()
-    world.broken["node2:9002", 3] = DriveFailed("foreign", "there is photos")
-    forming, _, _ = world.node("node2:9002")
-    await forming.run()
-    with pytest.raises(ClientError, match="there is photos"):
-        await forming.accept(3)
+    world.broken["node2:9002", 3] = DriveFailed("foreign", "found photos")
+    bootstrap, _, _ = world.node("node2:9002")
+    await bootstrap.run()
+    with pytest.raises(ClientError, match="found photos"):
+        await bootstrap.accept(3)
     with pytest.raises(ClientError, match="drives 1 to 4"):
-        await forming.accept(4)
+        await bootstrap.accept(4)
 
 
 async def test_the_older_drive_of_a_slot_is_refused() -> None:
-    world = World()
+    world = BootstrapCluster()
     await world.form()
     older = world.content["node2:9002", 1]
     world.content["node2:9002", 1] = b""
     world.mounts = {"/data/disk2"}
     await world.node("node2:9002")[0].run()
     world.content["node2:9002", 1] = older
-    forming, _, _ = world.node("node2:9002")
-    await forming.run()
-    assert forming.local[1].kind is Kind.FOREIGN
-    assert "was replaced by another drive" in forming.local[1].reason
+    bootstrap, _, _ = world.node("node2:9002")
+    await bootstrap.run()
+    assert bootstrap.local[1].kind is Kind.FOREIGN
+    assert "replaced by another drive" in bootstrap.local[1].reason
     assert world.content["node2:9002", 1] == older
 
 
 async def test_swapped_drives_are_never_written_to() -> None:
-    world = World()
+    world = BootstrapCluster()
     await world.form()
     one, two = ("node3:9002", 0), ("node3:9002", 1)
     world.content[one], world.content[two] = world.content[two], world.content[one]
     before, writes = dict(world.content), world.writes
-    forming, _, _ = world.node("node3:9002")
-    await forming.run()
-    assert [f.kind for f in forming.local] == [Kind.FOREIGN, Kind.FOREIGN, Kind.OURS, Kind.OURS]
-    assert "is drive 2 of node3:9002 and stands in the place of drive 1" in forming.local[0].reason
+    bootstrap, _, _ = world.node("node3:9002")
+    await bootstrap.run()
+    assert [f.kind for f in bootstrap.local] == [Kind.FOREIGN, Kind.FOREIGN, Kind.OURS, Kind.OURS]
+    assert "is drive 2 of node3:9002 but is mounted as drive 1" in bootstrap.local[0].reason
     assert world.content == before
     assert world.writes == writes
 
 
 async def test_a_drive_of_another_cluster_is_never_written_to() -> None:
-    world, other = World(), World()
+    world, other = BootstrapCluster(), BootstrapCluster()
     other.seed = 77
     await world.form()
     await other.form()
     alien = other.content["node1:9002", 2]
     world.content["node1:9002", 2] = alien
-    forming, _, _ = world.node("node1:9002")
-    await forming.run()
-    assert forming.local[2].kind is Kind.FOREIGN
-    assert "belongs to cluster" in forming.local[2].reason
+    bootstrap, _, _ = world.node("node1:9002")
+    await bootstrap.run()
+    assert bootstrap.local[2].kind is Kind.FOREIGN
+    assert "belongs to cluster" in bootstrap.local[2].reason
     assert world.content["node1:9002", 2] == alien
 
 
 async def test_a_cluster_is_not_formed_over_foreign_content() -> None:
-    world = World()
-    world.broken["node4:9002", 0] = DriveFailed("foreign", "there is photos")
-    forming, clock, _ = world.node("node1:9002")
-    task = asyncio.create_task(forming.run())
+    world = BootstrapCluster()
+    world.broken["node4:9002", 0] = DriveFailed("foreign", "found photos")
+    bootstrap, clock, _ = world.node("node1:9002")
+    task = asyncio.create_task(bootstrap.run())
     await clock.slept(5)
     task.cancel()
     assert world.writes == 0
-    assert "node4:9002/data/disk1" in forming.waiting_for[0]
-    assert "there is photos" in forming.waiting_for[0]
+    assert "node4:9002/data/disk1" in bootstrap.waiting_for[0]
+    assert "found photos" in bootstrap.waiting_for[0]
 
 
 async def test_a_node_with_all_drives_replaced_learns_its_cluster_from_peers() -> None:
-    world = World()
+    world = BootstrapCluster()
     old = await world.form()
     for drive in range(4):
         world.content["node1:9002", drive] = b""
-    forming, _, _ = world.node("node1:9002")  # the first node, and it does not form anew
-    cluster = await forming.run()
+    bootstrap, _, _ = world.node("node1:9002")  # the first node must not bootstrap again
+    cluster = await bootstrap.run()
     assert cluster.cluster_id == old.cluster_id
-    assert all(finding.kind is Kind.EMPTY for finding in forming.local)
+    assert all(finding.kind is Kind.EMPTY for finding in bootstrap.local)
     world.mounts = {f"/data/disk{number}" for number in range(1, 5)}
-    await forming.review()
-    assert all(finding.kind is Kind.OURS for finding in forming.local)
+    await bootstrap.review()
+    assert all(finding.kind is Kind.OURS for finding in bootstrap.local)
 
 
 @pytest.mark.parametrize(
     ("volumes", "message"),
     [
-        ("node{1...3}:9002/data/disk{1...4}", "it lacks node4:9002"),
+        ("node{1...3}:9002/data/disk{1...4}", "omits node4:9002"),
         ("node{1...5}:9002/data/disk{1...4}", "it adds node5:9002"),
-        ("node{1...4}:9002/data/disk{1...2}", "2 drives and the cluster was formed with 4"),
+        ("node{1...4}:9002/data/disk{1...2}", "2 drives per node.* 4:"),
         ("node{2...4}:9002/data/disk{1...4} node1:9002/data/disk{1...4}", "the order was node1"),
     ],
 )
 async def test_a_volume_list_that_does_not_match_is_refused(volumes: str, message: str) -> None:
-    world = World()
+    world = BootstrapCluster()
     await world.form()
-    changed = World(volumes)
+    changed = BootstrapCluster(volumes)
     changed.content.update(world.content)
     with pytest.raises(FormatError, match=message):
         await changed.node("node2:9002")[0].run()
@@ -311,11 +313,11 @@ async def test_a_volume_list_that_does_not_match_is_refused(volumes: str, messag
 
 
 async def test_sites_may_be_named_later_and_change_nothing_that_is_stored() -> None:
-    for nodes in (4, 20):  # of 20, sets span ten nodes that follow each other
-        world = World(f"node{{1...{nodes}}}:9002/data/disk1")
+    for nodes in (4, 20):  # with 20, each set spans ten consecutive nodes
+        world = BootstrapCluster(f"node{{1...{nodes}}}:9002/data/disk1")
         old = await world.form()
         half = nodes // 2
-        named = World(
+        named = BootstrapCluster(
             f"a=node{{1...{half}}}:9002/data/disk1 b=node{{{half + 1}...{nodes}}}:9002/data/disk1"
         )
         named.content.update(world.content)
@@ -323,24 +325,22 @@ async def test_sites_may_be_named_later_and_change_nothing_that_is_stored() -> N
 
 
 async def test_sets_of_a_large_cluster_have_drives_of_every_site() -> None:
-    world = World("a=node{1...10}:9002/data/disk1 b=node{11...20}:9002/data/disk1")
+    world = BootstrapCluster("a=node{1...10}:9002/data/disk1 b=node{11...20}:9002/data/disk1")
     cluster = await world.form()
     assert cluster.pool.parity == 5
     topology = build_topology(world.settings("node1:9002"), cluster)
     for erasure_set in topology.sets:
         assert sum(topology.is_far(node) for node in erasure_set.nodes) == 5
-    moved = World(
+    moved = BootstrapCluster(
         "a=node{1...9}:9002/data/disk1 b=node{10...19}:9002/data/disk1 c=node21:9002/data/disk1"
     )
     assert replacements(moved.settings("node1:9002"), cluster) == (("node20:9002", "node21:9002"),)
 
 
 async def test_another_parity_or_durability_is_refused() -> None:
-    world = World()
+    world = BootstrapCluster()
     await world.form()
-    with pytest.raises(
-        FormatError, match="HOLDFAST_PARITY=4 and the cluster was formed with parity 8"
-    ):
+    with pytest.raises(FormatError, match=r"HOLDFAST_PARITY=4.*parity 8"):
         await world.node("node1:9002", parity=4)[0].run()
     with pytest.raises(FormatError, match="HOLDFAST_DURABILITY=relaxed"):
         await world.node("node1:9002", durability="relaxed")[0].run()
@@ -348,7 +348,7 @@ async def test_another_parity_or_durability_is_refused() -> None:
 
 
 async def test_drives_of_two_clusters_in_equal_number_are_refused() -> None:
-    world, other = World(), World()
+    world, other = BootstrapCluster(), BootstrapCluster()
     other.seed = 77
     await world.form()
     await other.form()
@@ -358,8 +358,8 @@ async def test_drives_of_two_clusters_in_equal_number_are_refused() -> None:
         await world.node("node1:9002")[0].run()
 
 
-async def test_damaged_formats_are_foreign_and_say_so() -> None:
-    world = World()
+async def test_damaged_format_file_marks_the_drive_foreign() -> None:
+    world = BootstrapCluster()
     await world.form()
     good = world.content["node1:9002", 0]
     for damaged in (
@@ -369,8 +369,8 @@ async def test_damaged_formats_are_foreign_and_say_so() -> None:
         good[:-40],
     ):
         world.content["node1:9002", 0] = damaged
-        forming, _, _ = world.node("node1:9002")
-        await forming.run()
-        assert forming.local[0].kind is Kind.FOREIGN
-        assert "format.json" in forming.local[0].reason
+        bootstrap, _, _ = world.node("node1:9002")
+        await bootstrap.run()
+        assert bootstrap.local[0].kind is Kind.FOREIGN
+        assert "format.json" in bootstrap.local[0].reason
         assert world.content["node1:9002", 0] == damaged

@@ -1,4 +1,4 @@
-"""Guard.call group: one operation asked of several targets at once; and the bounds it stands on."""
+"""Tests `Guard.call_group`, which sends one operation to several targets concurrently, and its timer wheel."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from node.guard.guard import Guard
 from node.guard.targets import Target
 from node.guard.timer_wheel import TICK_S, TimerWheel
 from tests.fakes.virtual_time import LoopClock, run_virtual
-from tests.unit.guard_world import Notes, make_guard, once
+from tests.unit.guard_harness import RecordingObserver, make_guard, once
 
 LATE_S = 0.25
 
 
-class World:
-    """Four drives; each answers after its delay, with its own name or with an error. None: never."""
+class FakeDrives:
+    """Four drives. Each responds with its name or an error after a delay, or never if the delay is None."""
 
     def __init__(self) -> None:
         self.guard: Guard
-        self.notes: Notes
+        self.notes: RecordingObserver
         self.guard, self.notes = make_guard()
         self.targets = [self.guard.target("drive", f"/d{i}", "drive") for i in range(4)]
         self.sent: list[str] = []
@@ -60,27 +60,27 @@ class World:
         return [target.breaker.state for target in self.targets]
 
 
-def test_all_answers_in_order() -> None:
-    async def story() -> None:
-        world = World()
+def test_responses_keep_the_request_order() -> None:
+    async def scenario() -> None:
+        world = FakeDrives()
         sends = [world.send(i, 0.01 * (4 - i)) for i in range(4)]
         assert await world.call_group(sends) == [b"/d0", b"/d1", b"/d2", b"/d3"]
         assert world.notes.outcomes == ["ok"] * 4
         assert not any(target.waiting for target in world.targets)
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_answers_are_freed_without_the_garbage_collector() -> None:
-    """They may be large, and it runs seldom."""
+def test_responses_are_freed_without_the_garbage_collector() -> None:
+    """Responses may be large, and the collector runs rarely."""
 
     class Answer:
         pass
 
-    async def story() -> None:
-        world = World()
+    async def scenario() -> None:
+        world = FakeDrives()
         answers: weakref.WeakSet[Answer] = weakref.WeakSet()
-        for slowest_s in (0.01, 0.5, None):  # in time, behind its neighbours, and never
+        for slowest_s in (0.01, 0.5, None):  # on time, late, and never
             sends = []
             for index in range(4):
                 answers.add(answer := Answer())
@@ -88,26 +88,26 @@ def test_answers_are_freed_without_the_garbage_collector() -> None:
             del answer
             assert len(await world.call_group(sends)) == 4
             del sends
-            await asyncio.sleep(61)  # the bound of the last one
+            await asyncio.sleep(61)  # past the last call's deadline
         assert not answers
 
     gc.disable()
     try:
-        run_virtual(story())
+        run_virtual(scenario())
     finally:
         gc.enable()
 
 
-def test_none_to_ask_is_answered_at_once() -> None:
-    async def story() -> None:
-        assert await World().call_group([]) == []
+def test_empty_group_completes_immediately() -> None:
+    async def scenario() -> None:
+        assert await FakeDrives().call_group([]) == []
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_a_late_one_does_not_hide_its_neighbours_and_is_judged_all_the_same() -> None:
-    async def story() -> None:
-        world = World()
+def test_late_target_does_not_delay_the_others_and_still_times_out() -> None:
+    async def scenario() -> None:
+        world = FakeDrives()
         began = world.guard.clock.monotonic()
         sends = [*(world.send(i, 0.01) for i in range(3)), world.send(3, None)]
         for _ in range(3):
@@ -117,42 +117,42 @@ def test_a_late_one_does_not_hide_its_neighbours_and_is_judged_all_the_same() ->
             3 * (0.01 + LATE_S), abs=6 * TICK_S
         )
         assert world.states() == [BreakerState.CLOSED] * 4
-        await asyncio.sleep(2.5)  # the bound of the late ones
+        await asyncio.sleep(2.5)  # past the timeout of the late calls
         assert world.states() == [BreakerState.CLOSED] * 3 + [BreakerState.OPEN]
         assert world.notes.outcomes.count("timeout") == 3
         assert not any(target.waiting for target in world.targets)
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 @pytest.mark.parametrize("refused", [1, 2, 3])
-def test_nobody_is_late_for_those_that_were_not_asked(refused: int) -> None:
-    """What is refused at once does not tell how long an answer takes."""
+def test_refused_calls_do_not_start_the_lateness_timer(refused: int) -> None:
+    """An immediate refusal is no measure of the usual response time."""
 
-    async def story() -> None:
-        world = World()
+    async def scenario() -> None:
+        world = FakeDrives()
         down = [TargetDown("hung")] * refused
         asked = [world.send(i, 2 * LATE_S) for i in range(refused, 4)]
         answers = await world.call_group([*down, *asked])
         assert answers[refused:] == [f"/d{i}".encode() for i in range(refused, 4)]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_nobody_answers() -> None:
-    async def story() -> None:
-        world = World()
+def test_all_calls_time_out() -> None:
+    async def scenario() -> None:
+        world = FakeDrives()
         began = world.guard.clock.monotonic()
         answers = await world.call_group([world.send(i, None) for i in range(4)])
         assert all(isinstance(answer, DeadlineExceeded) for answer in answers)
         assert world.guard.clock.monotonic() - began == pytest.approx(2.0, abs=TICK_S)
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_one_that_is_known_to_be_down_is_not_asked() -> None:
-    async def story() -> None:
-        world = World()
+def test_target_that_is_down_is_not_called() -> None:
+    async def scenario() -> None:
+        world = FakeDrives()
         world.targets[1].breaker.force_open()
         gone = TargetDown("hung")
         sends = [world.send(0, 0.01), world.send(1, 0.01), gone, world.send(3, 0.01)]
@@ -162,12 +162,12 @@ def test_one_that_is_known_to_be_down_is_not_asked() -> None:
         assert world.sent == ["/d0", "/d3"]
         assert sorted(world.notes.outcomes) == ["ok", "ok", "refused", "refused"]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_failures_open_only_the_breaker_of_who_failed() -> None:
-    async def story() -> None:
-        world = World()
+def test_failures_open_only_the_failing_targets_breaker() -> None:
+    async def scenario() -> None:
+        world = FakeDrives()
         for _ in range(3):
             answers = await world.call_group(
                 [world.send(0, 0.01, TargetFailed("gone")), world.send(1, 0.01)]
@@ -175,12 +175,12 @@ def test_failures_open_only_the_breaker_of_who_failed() -> None:
             assert isinstance(answers[0], TargetFailed) and answers[1] == b"/d1"
         assert world.states()[:2] == [BreakerState.OPEN, BreakerState.CLOSED]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_a_target_declared_dead_ends_its_call_now_and_its_answer_later_changes_nothing() -> None:
-    async def story() -> None:
-        world = World()
+def test_offline_target_fails_its_call_and_its_late_response_is_ignored() -> None:
+    async def scenario() -> None:
+        world = FakeDrives()
         future = world.call_group([world.send(0, 1.0), world.send(1, 0.5)])
         await asyncio.sleep(0.1)
         world.guard.fail_waiting("/d0")
@@ -189,23 +189,23 @@ def test_a_target_declared_dead_ends_its_call_now_and_its_answer_later_changes_n
         await asyncio.sleep(2.0)
         assert sorted(world.notes.outcomes) == ["ok", "refused"]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_no_time_and_no_place_left() -> None:
-    async def story() -> None:
-        world = World()
+def test_expired_deadline_and_concurrency_limit() -> None:
+    async def scenario() -> None:
+        world = FakeDrives()
         (late,) = await world.call_group([world.send(0, 0.01)], deadline_s=0.0)
         assert isinstance(late, DeadlineExceeded) and not world.sent
         both = await world.call_group([world.send(0, 0.01), world.send(1, 0.01)], max_running=1)
         assert both[0] == b"/d0" and isinstance(both[1], Shed)
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_what_the_caller_makes_of_the_answers_may_fail() -> None:
-    async def story() -> None:
-        world = World()
+def test_error_in_the_result_callback_is_propagated() -> None:
+    async def scenario() -> None:
+        world = FakeDrives()
 
         def made(_answers: Sequence[Any]) -> None:
             raise ValueError("the caller's")
@@ -218,23 +218,23 @@ def test_what_the_caller_makes_of_the_answers_may_fail() -> None:
             await future
         assert world.notes.outcomes == ["ok"]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_bounds_are_met_in_order_never_early_and_not_when_cancelled() -> None:
-    async def story() -> None:
+def test_timers_fire_in_order_never_early_and_not_when_cancelled() -> None:
+    async def scenario() -> None:
         clock = LoopClock()
-        bounds, met = TimerWheel(clock), []
+        timers, met = TimerWheel(clock), []
         began = clock.monotonic()
 
         def note(name: str) -> None:
             met.append((name, clock.monotonic() - began))
             if name == "b":
-                bounds.add(clock.monotonic() + 0.2, lambda: note("again"))
+                timers.add(clock.monotonic() + 0.2, lambda: note("again"))
 
         for name, after_s in (("c", 0.503), ("a", 0.1), ("b", 0.3)):
-            bounds.add(began + after_s, lambda name=name: note(name))  # type: ignore[misc]
-        cancel = bounds.add(began + 0.3, lambda: note("cancelled"))
+            timers.add(began + after_s, lambda name=name: note(name))  # type: ignore[misc]
+        cancel = timers.add(began + 0.3, lambda: note("cancelled"))
         cancel()
         cancel()
         await asyncio.sleep(1.0)
@@ -242,11 +242,11 @@ def test_bounds_are_met_in_order_never_early_and_not_when_cancelled() -> None:
         for (_, at), due in zip(met, (0.1, 0.3, 0.5, 0.503), strict=True):
             assert -1e-6 <= at - due <= 2 * TICK_S
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 def test_calls_that_have_ended_do_not_wake_the_loop(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         loop, woken = asyncio.get_running_loop(), []
         call_later = loop.call_later
 
@@ -257,15 +257,15 @@ def test_calls_that_have_ended_do_not_wake_the_loop(monkeypatch: pytest.MonkeyPa
 
         monkeypatch.setattr(loop, "call_later", counted)
         clock = LoopClock()
-        bounds, met = TimerWheel(clock), []
-        for number in range(100):  # a call every 50 ms, each with a bound of two seconds
-            cancel = bounds.add(clock.monotonic() + 2.0, lambda: met.append("late"))
+        timers, met = TimerWheel(clock), []
+        for number in range(100):  # one call every 50 ms, each with a 2 s timeout
+            cancel = timers.add(clock.monotonic() + 2.0, lambda: met.append("late"))
             cancel()
             if number == 60:
-                bounds.add(clock.monotonic() + 0.5, lambda: met.append("met"))
+                timers.add(clock.monotonic() + 0.5, lambda: met.append("met"))
             await asyncio.sleep(0.05)
         await asyncio.sleep(3.0)
         assert met == ["met"]
-        assert 0 < len(woken) <= 5, "the loop is woken for bounds of calls that ended long ago"
+        assert 0 < len(woken) <= 5, "the loop is woken for timers of calls that ended long ago"
 
-    run_virtual(story())
+    run_virtual(scenario())

@@ -1,4 +1,4 @@
-"""The tables are complete, and a table that is not is refused at start."""
+"""Tests that the policy tables are complete, validated at start, and free of unused entries."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from node.rpc.methods import Method
 ROOT = Path(__file__).parents[2]
 METHODS = [method.name for method in Method]
 
-# s3.md, the operations that exist from the first version on.
+# The operations that have existed since the first version.
 S3 = [
     "ListBuckets",
     "CreateBucket",
@@ -54,13 +54,13 @@ S3 = [
 ]
 
 
-def test_the_tables_hold() -> None:
+def test_policy_tables_are_consistent() -> None:
     assert_tables(METHODS)
     assert set(S3) <= S3_OPERATIONS.keys()
     assert "DEFAULT" in ADMIN and "config_read" in ADMIN
 
 
-def test_the_promised_bounds_are_in_the_rows() -> None:
+def test_policies_have_the_documented_timeouts() -> None:
     assert DRIVE_STATE_CHECK_S == DRIVE_OPERATIONS["Check"].attempt_s == 3.0
     refresh = JOBS["identity_refresh"]
     assert (refresh.attempt_s, refresh.total_s, refresh.retries) == (3.0, 10.0, 2)
@@ -78,7 +78,9 @@ def test_a_method_without_a_row_is_an_error_at_start() -> None:
         assert_tables([name for name in METHODS if name != "COMMIT"])
 
 
-def test_a_verb_without_a_row_is_an_error_at_start(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_drive_operation_without_a_row_is_an_error_at_start(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.delitem(DRIVE_OPERATIONS, "Commit")
     with pytest.raises(AssertionError, match=r"DRIVE_OPERATIONS: missing \['Commit'\]"):
         assert_tables(METHODS)
@@ -93,7 +95,7 @@ def test_a_verb_without_a_row_is_an_error_at_start(monkeypatch: pytest.MonkeyPat
         ({"max_running": 0}, "bounds"),
     ],
 )
-def test_rows_that_do_not_fit_together_are_errors_at_start(
+def test_inconsistent_rows_are_errors_at_start(
     monkeypatch: pytest.MonkeyPatch, changes: dict[str, object], complaint: str
 ) -> None:
     row = dataclasses.replace(ADMIN["config_read"], **changes)  # type: ignore[arg-type]
@@ -106,7 +108,7 @@ def test_rows_that_do_not_fit_together_are_errors_at_start(
     ("changes", "complaint"),
     [({"attempt_s": 60.0}, "outlives the request"), ({"max_running": 0}, "bounds")],
 )
-def test_a_call_is_bounded_by_less_than_the_request_that_it_serves(
+def test_call_timeout_is_shorter_than_the_request_timeout(
     monkeypatch: pytest.MonkeyPatch, changes: dict[str, float], complaint: str
 ) -> None:
     row = dataclasses.replace(PEER_METHODS["COMMIT"], **changes)  # type: ignore[arg-type]
@@ -115,49 +117,86 @@ def test_a_call_is_bounded_by_less_than_the_request_that_it_serves(
         assert_tables(METHODS)
 
 
-# ---- nothing is written down that nobody obeys --------------------------------------------------------
-PRODUCT = [
-    ast.parse(path.read_text())
-    for package in ("node", "erasure", "locks", "iam")
-    for path in sorted((ROOT / package).rglob("*.py"))
-    if path != ROOT / "node/guard/policy.py"
-]
+# ---- no unused limits or policies ----------------------------------------------------------------
+@dataclasses.dataclass
+class Source:
+    """The names and strings that one product module uses."""
+
+    constants: set[str] = dataclasses.field(default_factory=set)  # assigned at module level
+    names: set[str] = dataclasses.field(default_factory=set)  # read as plain names
+    imports: set[str] = dataclasses.field(default_factory=set)
+    attributes: set[str] = dataclasses.field(default_factory=set)
+    strings: set[str] = dataclasses.field(default_factory=set)
 
 
-def test_every_bound_is_read_by_the_program() -> None:
-    bounds = {name for name in vars(limits) if name.isupper()}
-    read = {
-        name
-        for tree in (*PRODUCT, ast.parse((ROOT / "node/guard/policy.py").read_text()))
-        for node in ast.walk(tree)
-        if (name := _read_name(node))
+def scan(path: Path) -> Source:
+    tree, source = ast.parse(path.read_text()), Source()
+    for statement in tree.body:
+        if isinstance(statement, ast.Assign | ast.AnnAssign) and is_numeric(statement.value):
+            targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
+            names = (node for target in targets for node in ast.walk(target))
+            source.constants.update(node.id for node in names if isinstance(node, ast.Name))
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load):
+            source.names.add(node.id)
+        elif isinstance(node, ast.Attribute):
+            source.attributes.add(node.attr)
+        elif isinstance(node, ast.ImportFrom):
+            source.imports.update(alias.name for alias in node.names)
+        elif isinstance(node, ast.Constant) and isinstance(node.value, str):
+            source.strings.add(node.value)
+    return source
+
+
+def is_numeric(node: ast.expr | None) -> bool:
+    """Returns whether `node` is built only from numbers and other constants."""
+    match node:
+        case ast.Constant(value):
+            return isinstance(value, int | float)
+        case ast.Name(name) | ast.Attribute(attr=name):
+            return name.isupper()
+        case ast.BinOp(left, _, right):
+            return is_numeric(left) and is_numeric(right)
+        case ast.UnaryOp(_, operand):
+            return is_numeric(operand)
+        case ast.Tuple(items) | ast.Call(
+            ast.Name("int" | "float" | "min" | "max" | "range"), items
+        ):
+            return bool(items) and all(map(is_numeric, items))
+    return False
+
+
+@pytest.fixture(scope="module")
+def product() -> dict[str, Source]:
+    return {
+        str(path.relative_to(ROOT)): scan(path)
+        for package in ("node", "erasure", "locks", "iam")
+        for path in (ROOT / package).rglob("*.py")
     }
-    assert len(bounds) > 300 and bounds - read == set()
 
 
-def _read_name(node: ast.AST) -> str:
-    if isinstance(node, ast.Attribute):
-        return node.attr
-    return node.id if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load) else ""
+def test_every_limit_and_numeric_constant_is_read(product: dict[str, Source]) -> None:
+    """A constant counts as read if its own module reads it, or another module reads it from there."""
+    defined = {path: each.constants for path, each in product.items() if path.startswith("node/")}
+    defined["node/limits.py"] = {name for name in vars(limits) if name.isupper()}
+    shared = set().union(
+        *(each.attributes | (each.imports & each.names) for each in product.values())
+    )
+    unread = {path: names - product[path].names - shared for path, names in defined.items()}
+    assert sum(map(len, defined.values())) > 300
+    assert {path: names for path, names in unread.items() if names} == {}
 
 
-def test_every_row_of_work_is_named_where_the_work_is() -> None:
-    """Calls and S3 operations are compared with their tables at start."""
-    named = {
-        node.value
-        for tree in PRODUCT
-        for node in ast.walk(tree)
-        if isinstance(node, ast.Constant) and isinstance(node.value, str)
-    }
+def test_every_job_and_admin_policy_is_used(product: dict[str, Source]) -> None:
+    """Covers jobs and admin calls. The tables of peer calls and S3 operations are validated at start."""
+    named = set().union(
+        *(each.strings for path, each in product.items() if path != "node/guard/policy.py")
+    )
     assert (JOBS.keys() | ADMIN.keys()) - named == set()
 
 
-def test_every_field_of_a_row_is_read() -> None:
-    read = {
-        node.attr
-        for name in ("guard", "retry", "targets", "bulkhead")
-        for node in ast.walk(ast.parse((ROOT / f"node/guard/{name}.py").read_text()))
-        if isinstance(node, ast.Attribute)
-    }
+def test_every_field_of_a_row_is_read(product: dict[str, Source]) -> None:
+    modules = ("guard", "retry", "targets", "bulkhead")
+    read = set().union(*(product[f"node/guard/{name}.py"].attributes for name in modules))
     fields = {field.name for kind in (Policy, CallPolicy) for field in dataclasses.fields(kind)}
     assert fields - read == set()

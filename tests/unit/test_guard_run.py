@@ -1,4 +1,4 @@
-"""Guard.run: the whole order around a coroutine, in virtual time."""
+"""Tests `Guard.run` on virtual time: retries, timeouts, load shedding and circuit breakers."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
 from node.guard.targets import Target
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.guard_world import make_guard, policy
+from tests.unit.guard_harness import make_guard, policy
 
 
 class Attempts:
-    """A coroutine function that fails as told, then answers; notes when each attempt began."""
+    """A coroutine function that raises the given errors and then succeeds. Records when each attempt began."""
 
     def __init__(self, guard: Guard, *errors: Exception, takes_s: float = 0.1) -> None:
         self.began: list[float] = []
@@ -60,16 +60,16 @@ async def run(
 
 
 def test_one_attempt_that_works() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         guard, notes = make_guard()
         assert await run(guard, Attempts(guard)) == "done"
         assert notes.outcomes == ["ok"]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_retries_pause_as_the_policy_says() -> None:
-    async def story() -> None:
+def test_retries_follow_the_backoff_schedule() -> None:
+    async def scenario() -> None:
         guard, notes = make_guard()
         attempts = Attempts(guard, TargetFailed(), QuorumLost(), DeadlineExceeded())
         assert (
@@ -79,7 +79,7 @@ def test_retries_pause_as_the_policy_says() -> None:
         assert attempts.began == [0.0, 0.2, 0.5, 1.0]
         assert notes.outcomes == ["retried"] * 3 + ["ok"]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 @pytest.mark.parametrize(
@@ -94,18 +94,18 @@ def test_retries_pause_as_the_policy_says() -> None:
     ],
 )
 def test_some_failures_are_final(changes: dict[str, object], error: Exception) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         attempts = Attempts(guard, error)
         with pytest.raises(type(error)):
             await run(guard, attempts, **changes)
         assert len(attempts.began) == 1
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 def test_when_everything_fails_retries_run_out_of_budget() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         guard, notes = make_guard()
         for _ in range(100):
             with pytest.raises(TargetFailed):
@@ -113,13 +113,13 @@ def test_when_everything_fails_retries_run_out_of_budget() -> None:
                     guard, Attempts(guard, *[TargetFailed()] * 9), retries=3, backoff_s=(0.1,) * 3
                 )
         retried = notes.outcomes.count("retried")
-        assert 15 <= retried <= 20, "ten saved up, and one for each ten calls"
+        assert 15 <= retried <= 20, "an initial budget of ten, plus one per ten calls"
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_an_attempt_and_the_whole_are_bounded() -> None:
-    async def story() -> None:
+def test_attempt_and_total_timeouts() -> None:
+    async def scenario() -> None:
         guard, notes = make_guard()
         began = guard.clock.monotonic()
         attempts = Attempts(guard, takes_s=1e6)
@@ -129,11 +129,11 @@ def test_an_attempt_and_the_whole_are_bounded() -> None:
         assert attempts.began == [0.0, 2.1, 4.2]
         assert notes.outcomes[-1] == "timeout"
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_the_callers_deadline_rules_when_it_is_earlier() -> None:
-    async def story() -> None:
+def test_earlier_caller_deadline_takes_precedence() -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         began = guard.clock.monotonic()
         with pytest.raises(DeadlineExceeded):
@@ -142,20 +142,20 @@ def test_the_callers_deadline_rules_when_it_is_earlier() -> None:
         with pytest.raises(DeadlineExceeded):
             await run(guard, Attempts(guard), deadline_s=0.0)
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_a_timeout_inside_the_attempt_is_not_taken_for_its_bound() -> None:
-    async def story() -> None:
+def test_inner_timeout_error_is_not_converted() -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         with pytest.raises(TimeoutError):
-            await run(guard, Attempts(guard, TimeoutError("somebody else's")))
+            await run(guard, Attempts(guard, TimeoutError("inner timeout")))
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_those_beyond_running_and_waiting_are_shed_and_the_line_moves() -> None:
-    async def story() -> None:
+def test_calls_beyond_the_running_and_waiting_limits_are_shed() -> None:
+    async def scenario() -> None:
         guard, notes = make_guard()
         rows = {"max_running": 2, "max_waiting": 2}
         runs = [
@@ -167,11 +167,11 @@ def test_those_beyond_running_and_waiting_are_shed_and_the_line_moves() -> None:
         assert isinstance(results[4], Shed)
         assert sorted(notes.outcomes) == ["ok"] * 4 + ["shed"]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_who_waits_for_a_place_waits_no_longer_than_the_deadline() -> None:
-    async def story() -> None:
+def test_queued_call_waits_no_longer_than_its_deadline() -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         rows = {"max_running": 1, "max_waiting": 5}
         first = asyncio.ensure_future(run(guard, Attempts(guard, takes_s=1.5), **rows))
@@ -181,13 +181,13 @@ def test_who_waits_for_a_place_waits_no_longer_than_the_deadline() -> None:
             await run(guard, Attempts(guard), deadline_s=0.5, **rows)
         assert guard.clock.monotonic() - began == pytest.approx(0.5)
         assert await first == "done"
-        assert await run(guard, Attempts(guard), **rows) == "done", "the place was given back"
+        assert await run(guard, Attempts(guard), **rows) == "done", "the slot was released"
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_a_cancel_in_the_line_leaks_no_place() -> None:
-    async def story() -> None:
+def test_cancelling_a_queued_call_leaks_no_slot() -> None:
+    async def scenario() -> None:
         guard, notes = make_guard()
         rows = {"max_running": 1, "max_waiting": 5}
         first = asyncio.ensure_future(run(guard, Attempts(guard, takes_s=1.0), **rows))
@@ -201,11 +201,11 @@ def test_a_cancel_in_the_line_leaks_no_place() -> None:
         assert await run(guard, Attempts(guard), **rows) == "done"
         assert notes.outcomes == ["cancelled", "ok", "ok"]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_a_target_that_fails_is_refused_and_a_client_error_is_an_answer() -> None:
-    async def story() -> None:
+def test_timeouts_open_the_breaker_and_client_errors_do_not() -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         drive = guard.target("drive", "disk1", "drive")
         for _ in range(5):
@@ -221,11 +221,11 @@ def test_a_target_that_fails_is_refused_and_a_client_error_is_an_answer() -> Non
             await run(guard, attempts, drive)
         assert not attempts.began
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_an_expiry_further_in_is_not_blamed_on_this_target() -> None:
-    async def story() -> None:
+def test_nested_deadline_is_not_blamed_on_the_target() -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         target = guard.target("drive", "disk1", "drive")
         for _ in range(5):
@@ -233,11 +233,11 @@ def test_an_expiry_further_in_is_not_blamed_on_this_target() -> None:
                 await run(guard, Attempts(guard, DeadlineExceeded("of a peer")), target)
         assert target.breaker.state is BreakerState.CLOSED
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_a_probe_that_ends_with_a_timeout_of_its_own_leaves_its_place() -> None:
-    async def story() -> None:
+def test_probe_with_an_inner_timeout_frees_the_probe_slot() -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         target = guard.target("remote", "there/bucket", "remote")
         for _ in range(3):
@@ -249,11 +249,11 @@ def test_a_probe_that_ends_with_a_timeout_of_its_own_leaves_its_place() -> None:
             await run(guard, Attempts(guard, TimeoutError()), target)
         assert await run(guard, Attempts(guard), target) == "done"
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_a_dead_verdict_ends_a_run_at_once() -> None:
-    async def story() -> None:
+def test_offline_target_ends_a_run_immediately() -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         target = guard.target("peer", "node2:9002", "control")
         running = asyncio.ensure_future(run(guard, Attempts(guard, takes_s=1e6), target))
@@ -265,4 +265,4 @@ def test_a_dead_verdict_ends_a_run_at_once() -> None:
         assert guard.clock.monotonic() == began
         assert not target.waiting
 
-    run_virtual(story())
+    run_virtual(scenario())

@@ -1,4 +1,4 @@
-"""Guard.start: one attempt of a call that is a future already."""
+"""Tests `Guard.start`, which guards a single attempt of a call that returns a future."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
 from node.guard.targets import Target
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.guard_world import make_guard, once
+from tests.unit.guard_harness import make_guard, once
 
 
 def pending() -> asyncio.Future[bytes]:
@@ -65,21 +65,19 @@ def start(
     )
 
 
-def test_an_answer_passes_through() -> None:
-    async def story() -> None:
+def test_response_is_passed_through() -> None:
+    async def scenario() -> None:
         guard, notes = make_guard()
         assert await start(guard, answering(b"x")) == b"x"
         await asyncio.sleep(0)
         assert notes.outcomes == ["ok"]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 @pytest.mark.parametrize(("deadline_s", "ends_s"), [(60.0, 2.0), (0.5, 0.5)])
-def test_a_call_that_never_answers_ends_by_its_bound_and_by_the_deadline(
-    deadline_s: float, ends_s: float
-) -> None:
-    async def story() -> None:
+def test_unanswered_call_ends_at_its_timeout_or_deadline(deadline_s: float, ends_s: float) -> None:
+    async def scenario() -> None:
         guard, notes = make_guard()
         began = guard.clock.monotonic()
         with pytest.raises(DeadlineExceeded, match="COMMIT"):
@@ -88,11 +86,11 @@ def test_a_call_that_never_answers_ends_by_its_bound_and_by_the_deadline(
         await asyncio.sleep(0)
         assert notes.outcomes == ["timeout"]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 def test_no_time_left_sends_nothing() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         begun: list[int] = []
 
@@ -104,11 +102,11 @@ def test_no_time_left_sends_nothing() -> None:
             await start(guard, begin, deadline_s=0.0)
         assert not begun
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_three_failures_open_the_breaker_and_nothing_is_sent_any_more() -> None:
-    async def story() -> None:
+def test_three_failures_open_the_breaker() -> None:
+    async def scenario() -> None:
         guard, notes = make_guard()
         target = guard.target("peer", "node2:9002", "fast")
         assert target is guard.target("peer", "node2:9002", "fast")
@@ -121,7 +119,7 @@ def test_three_failures_open_the_breaker_and_nothing_is_sent_any_more() -> None:
             await start(guard, answering(b"x"), target)
         assert guard.clock.monotonic() == began
         other = guard.target("peer", "node2:9002", "lock")
-        assert await start(guard, answering(b"x"), other) == b"x", "a breaker for each lane"
+        assert await start(guard, answering(b"x"), other) == b"x", "each lane has its own breaker"
         assert notes.breakers == [
             ("node2:9002", "fast", 0),
             ("node2:9002", "fast", 2),
@@ -132,7 +130,7 @@ def test_three_failures_open_the_breaker_and_nothing_is_sent_any_more() -> None:
         await asyncio.sleep(0)
         assert notes.breakers[-2:] == [("node2:9002", "fast", 1), ("node2:9002", "fast", 0)]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 def answered(error: HoldfastError) -> HoldfastError:
@@ -144,15 +142,15 @@ def answered(error: HoldfastError) -> HoldfastError:
     "error",
     [
         NoSuchKey(),
-        answered(TargetFailed("its drive is sick")),
+        answered(TargetFailed("its drive failed")),
         answered(DeadlineExceeded("its drive is slow")),
         TargetDown("a third party"),
         Shed("busy"),
         ValueError("a bug"),
     ],
 )
-def test_what_is_not_the_targets_sickness_opens_nothing(error: Exception) -> None:
-    async def story() -> None:
+def test_errors_not_caused_by_the_target_keep_the_breaker_closed(error: Exception) -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         target = guard.target("peer", "node2:9002", "fast")
         for _ in range(10):
@@ -160,11 +158,11 @@ def test_what_is_not_the_targets_sickness_opens_nothing(error: Exception) -> Non
                 await start(guard, failing(error), target)
         assert target.breaker.state is BreakerState.CLOSED
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_expiry_is_the_targets_fault_only_if_it_had_its_time() -> None:
-    async def story() -> None:
+def test_short_caller_deadline_is_not_blamed_on_the_target() -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         hurried = guard.target("peer", "node2:9002", "fast")
         for _ in range(10):
@@ -176,11 +174,11 @@ def test_expiry_is_the_targets_fault_only_if_it_had_its_time() -> None:
                 await start(guard, pending, hurried)
         assert hurried.breaker.state is BreakerState.OPEN
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_the_callers_cancel_blames_nobody_and_returns_the_probes_place() -> None:
-    async def story() -> None:
+def test_cancellation_is_no_failure_and_frees_the_probe_slot() -> None:
+    async def scenario() -> None:
         guard, notes = make_guard()
         target = guard.target("peer", "node2:9002", "fast")
         for _ in range(3):
@@ -197,11 +195,11 @@ def test_the_callers_cancel_blames_nobody_and_returns_the_probes_place() -> None
         await asyncio.sleep(0)
         assert target.breaker.state is BreakerState.CLOSED
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 def test_more_calls_than_the_row_allows_are_shed() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         calls = [start(guard, answering(b"x"), max_running=3) for _ in range(3)]
         with pytest.raises(Shed):
@@ -210,13 +208,13 @@ def test_more_calls_than_the_row_allows_are_shed() -> None:
         await asyncio.sleep(0)
         assert await start(guard, answering(b"x"), max_running=3) == b"x"
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_calls_that_fail_at_once_in_a_circle_are_judged_at_once() -> None:
-    """Awaiting a future that is done does not let the loop run: the judgement must not need it."""
+def test_immediate_failures_are_recorded_without_a_loop_iteration() -> None:
+    """Awaiting a completed future does not yield to the loop, so the outcome must be recorded synchronously."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         target = guard.target("peer", "node2:9002", "fast")
 
@@ -233,11 +231,11 @@ def test_calls_that_fail_at_once_in_a_circle_are_judged_at_once() -> None:
                 raised.append(type(error))
         assert raised == [TargetFailed] * 3 + [TargetDown]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 def test_an_error_that_begin_raises_is_an_outcome_like_any_other() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         guard, notes = make_guard()
 
         def begin() -> asyncio.Future[bytes]:
@@ -247,11 +245,11 @@ def test_an_error_that_begin_raises_is_an_outcome_like_any_other() -> None:
             await start(guard, begin)
         assert notes.outcomes == ["shed"]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_a_dead_verdict_fails_everything_that_waits_for_that_peer_only() -> None:
-    async def story() -> None:
+def test_offline_peer_fails_only_its_own_pending_calls() -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         lost = [guard.target("peer", "node2:9002", lane) for lane in ("fast", "lock")]
         other = guard.target("peer", "node3:9002", "fast")
@@ -268,7 +266,7 @@ def test_a_dead_verdict_fails_everything_that_waits_for_that_peer_only() -> None
         for target in lost:
             assert target.breaker.state is BreakerState.OPEN and not target.waiting
         await asyncio.sleep(30)
-        with pytest.raises(TargetDown):  # time alone does not reopen it
+        with pytest.raises(TargetDown):  # time alone does not allow a probe
             await start(guard, answering(b"x"), lost[0])
         guard.allow("node2:9002")
         assert lost[0].breaker.state is BreakerState.HALF_OPEN
@@ -276,11 +274,11 @@ def test_a_dead_verdict_fails_everything_that_waits_for_that_peer_only() -> None
         await asyncio.sleep(0)
         assert lost[0].breaker.state is BreakerState.CLOSED
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_a_link_that_opens_closes_the_breaker_unless_the_peer_is_declared_dead() -> None:
-    async def story() -> None:
+def test_new_link_closes_the_breaker_unless_the_peer_is_offline() -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         target = guard.target("peer", "node2:9002", "fast")
         for _ in range(3):
@@ -295,11 +293,11 @@ def test_a_link_that_opens_closes_the_breaker_unless_the_peer_is_declared_dead()
         guard.probe_succeeded(target)
         assert target.breaker.state is BreakerState.CLOSED
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 def test_the_hook_keeps_a_breaker_closed() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         guard, _ = make_guard()
         asked: list[str] = []
 
@@ -318,13 +316,13 @@ def test_the_hook_keeps_a_breaker_closed() -> None:
         assert opened.breaker.state is BreakerState.OPEN
         assert asked == ["node2:9002", "node3:9002"]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_switched_off_it_is_not_there() -> None:
-    async def story() -> None:
+def test_disabled_guard_has_no_effect() -> None:
+    async def scenario() -> None:
         guard, notes = make_guard(enabled=False)
         assert await start(guard, answering(b"x"), deadline_s=-1.0) == b"x"
         assert notes.outcomes == []
 
-    run_virtual(story())
+    run_virtual(scenario())

@@ -1,4 +1,4 @@
-"""Guard.within: a client's request until its deadline, in virtual time."""
+"""Tests `Guard.within`, which runs a client request until its deadline."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from node.errors import DeadlineExceeded, NoSuchKey
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.guard_world import make_guard
+from tests.unit.guard_harness import make_guard
 
 
 async def answer(after_s: float) -> str:
@@ -17,7 +17,7 @@ async def answer(after_s: float) -> str:
 
 
 def test_a_request_is_counted_and_measured() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         guard, notes = make_guard()
         took: list[float] = []
         guard.requests.took = took.append
@@ -29,11 +29,11 @@ def test_a_request_is_counted_and_measured() -> None:
         assert guard.requests.activity() == (0, 1)
         assert took == [pytest.approx(1.0)] and notes.outcomes == ["ok"]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_it_ends_with_its_deadline_and_does_not_begin_behind_it() -> None:
-    async def story() -> None:
+def test_request_ends_at_its_deadline_and_does_not_start_after_it() -> None:
+    async def scenario() -> None:
         guard, notes = make_guard()
         began = guard.clock.monotonic()
         for deadline in (began + 2.0, began):
@@ -42,20 +42,20 @@ def test_it_ends_with_its_deadline_and_does_not_begin_behind_it() -> None:
             assert guard.clock.monotonic() == pytest.approx(began + 2.0)
         assert guard.requests.running == 0 and notes.outcomes == ["timeout"]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 @pytest.mark.parametrize(
     ("error", "outcome"), [(NoSuchKey(), "client_error"), (TimeoutError(), "error")]
 )
-def test_what_it_raises_goes_on(error: Exception, outcome: str) -> None:
+def test_errors_are_propagated(error: Exception, outcome: str) -> None:
     async def fail() -> None:
         raise error
 
-    async def story() -> None:
+    async def scenario() -> None:
         guard, notes = make_guard()
         with pytest.raises(type(error)):
             await guard.within("s3", "Get", fail(), deadline=guard.clock.monotonic() + 1.0)
         assert notes.outcomes == [outcome]
 
-    run_virtual(story())
+    run_virtual(scenario())

@@ -1,4 +1,4 @@
-"""Accounts, roles and sessions: who decides what, and how they are stored."""
+"""Tests authorization and storage of accounts, roles and sessions."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def key(name: str) -> AccessKey:
 
 
 def world() -> Directory:
-    """The first account with ann, the account red with a user of the same name, who may all."""
+    """Returns a directory with user ann in the default account, and an administrator ann in the account red."""
     directory = ops.add_user(Directory(), "ann", now_s=1.0)
     directory = ops.add_access_key(directory, "ann", key("ANN"))
     directory = accounts.add_account(directory, "red", key("RED"), now_s=1.0)
@@ -112,14 +112,14 @@ def test_an_allow_on_one_side_is_not_enough_between_accounts() -> None:
     assert authorize(directory, ann, GET, resource_policy=opened, owner="red") is NOTHING
 
 
-def test_nobody_of_another_account_rules_the_cluster() -> None:
+def test_other_accounts_cannot_administer_the_cluster() -> None:
     directory = world()
     asked = Request("admin:GetCluster", "*")
     for name in ("HFRED", "HFREDANN"):
         assert authorize(directory, who(directory, name), asked) is NOTHING
 
 
-def test_what_accounts_refuse() -> None:
+def test_invalid_account_operations_are_rejected() -> None:
     directory = world()
     red = directory.account_index["red"].id
     assert red == accounts.account_id("red") != ACCOUNT_ID and len(red) == 12
@@ -197,8 +197,8 @@ def test_a_bucket_policy_that_names_the_session_is_not_narrowed() -> None:
     assert abroad is NOTHING
 
 
-def test_a_boundary_allows_nothing_and_is_passed_by_none() -> None:
-    """Of a user and of a role; only the policy of a resource that names the very user passes it by."""
+def test_permissions_boundary_limits_and_grants_nothing() -> None:
+    """This holds for users and roles. Only a resource policy that names the user or session itself bypasses it."""
     directory, role = with_role("*")
     ann = ops.holder_of(directory, user="ann")
     assert isinstance(ann, User)
@@ -228,7 +228,7 @@ def test_a_boundary_allows_nothing_and_is_passed_by_none() -> None:
     assert stored.decode(stored.encode(directory)) == directory
 
 
-def test_a_boundary_binds_who_takes_on_a_role() -> None:
+def test_permissions_boundary_applies_to_assume_role() -> None:
     def may(trusted: object, boundary: str) -> bool:
         directory, role = with_role(trusted)
         ann = directory.user_index["ann"]
@@ -243,7 +243,7 @@ def test_a_boundary_binds_who_takes_on_a_role() -> None:
     assert may({"AWS": ANN}, "readonly") and not may({"AWS": ANN}, "no")
 
 
-def test_a_role_is_named_by_its_own_arn_and_ends_with_it() -> None:
+def test_role_session_matches_the_role_arn_and_ends_with_the_role() -> None:
     directory, role = with_role("*")
     denied = bucket_policy("Deny", {"AWS": f"arn:aws:iam::{ACCOUNT_ID}:role/writer"})
     assert authorize(directory, assumed(), GET, resource_policy=denied) is DENY
@@ -256,7 +256,7 @@ def test_a_role_is_named_by_its_own_arn_and_ends_with_it() -> None:
     assert authorize(another, assumed(), GET) is NOTHING
 
 
-def test_who_may_take_on_a_role() -> None:
+def test_assume_role_permissions() -> None:
     ann = f"arn:aws:iam::{ACCOUNT_ID}:user/ann"
 
     def may(trusted: object, key_id: str = "HFANN", own: str = "") -> bool:
@@ -277,7 +277,7 @@ def test_who_may_take_on_a_role() -> None:
     assert may_assume(directory, ROOT, ACCOUNT_ID, role, {})
 
 
-def test_tokens_open_with_their_keys_alone() -> None:
+def test_session_token_opens_only_with_its_key() -> None:
     session = assumed(policy=policy("Allow", "*"), claims={"a.b:groups": ("x", "y")}).session
     assert session is not None
     token = seal_session(session, b"k" * 32, b"n" * 12)
@@ -325,7 +325,7 @@ def test_format_2_is_written_once_it_is_needed_and_read_back() -> None:
     assert stored.decode(raw) == with_role("*")[0]
 
 
-def test_the_issuers_of_other_accounts_have_certificates() -> None:
+def test_identity_providers_of_other_accounts_require_https() -> None:
     plain = Provider(url="http://127.0.0.1:8080/latest", created_s=1.0)
     assert accounts.add_provider(Directory(), plain).providers == (plain,)
     with pytest.raises(InvalidName):
@@ -334,7 +334,7 @@ def test_the_issuers_of_other_accounts_have_certificates() -> None:
         )
 
 
-def test_what_is_broken_inside_an_account_is_noticed() -> None:
+def test_corruption_inside_an_account_is_detected() -> None:
     directory = world()
     account = directory.accounts[0]
     inside = account.identities

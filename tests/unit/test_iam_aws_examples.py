@@ -1,6 +1,6 @@
-"""The cases that AWS's documentation works through, decided here. Each test names its page; the policies are ours.
+"""Tests the examples of the AWS IAM and Amazon S3 user guides, with policies written for these tests.
 
-The pages are of the IAM user guide and of the Amazon S3 user guide.
+Each section heading is the title of a page in those guides.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ HOME = f"arn:aws:iam::{ACCOUNT_ID}"
 
 
 def document(*statements: dict[str, Any]) -> str:
-    """Statements that allow everything but for what they say."""
+    """Returns a policy document. Each statement defaults to allowing every action on every resource."""
     base = {"Effect": "Allow", "Action": "*", "Resource": "*"}
     return json.dumps({"Version": "2012-10-17", "Statement": [base | each for each in statements]})
 
 
 def user(directory: Directory, name: str, *own: str, boundary: str = "") -> Directory:
-    """A user with policies of its own, and a boundary."""
+    """Adds a user with inline policies and an optional permissions boundary."""
     directory = ops.add_user(directory, name, now_s=1.0)
     key = AccessKey(id=f"HF{name}", secret="s" * 40, created_s=1.0)
     directory = ops.add_access_key(directory, name, key)
@@ -50,7 +50,7 @@ def who(directory: Directory, name: str) -> Principal:
 
 
 def on_bucket(directory: Directory, *statements: dict[str, Any]) -> CompiledPolicy:
-    """A bucket's policy as it is stored."""
+    """Returns a bucket policy in its stored form, with principals resolved to ids."""
     parsed = parse(document(*statements), PolicyKind.RESOURCE)
     return compiled(ids.with_ids(parsed, ids.named_in(directory, parsed).ids))
 
@@ -60,8 +60,8 @@ def asked(action: str, resource: str, context: Mapping[str, Any] | None = None) 
 
 
 # ---- "Policy evaluation logic" ----------------------------------------------------------------------
-def test_one_allow_is_enough_and_one_deny_too_much() -> None:
-    """Its example of an identity-based and a resource-based policy: a user, his bucket and those with logs."""
+def test_one_allow_suffices_and_any_deny_overrides_it() -> None:
+    """Follows the example with an identity-based and a resource-based policy."""
     own = document(
         {"Action": "s3:*", "Resource": "arn:aws:s3:::home/*"},
         {"Effect": "Deny", "Action": "s3:*", "Resource": "arn:aws:s3:::*audit*"},
@@ -93,8 +93,10 @@ def test_the_difference_between_explicit_and_implicit_denies() -> None:
     assert authorize(directory, ann, asked("iam:GetAccountSummary", "*")) is DENY
 
 
-def test_whom_a_resource_s_policy_names_decides_what_a_boundary_holds_back() -> None:
-    """Its table of principals: users and sessions by their own ARN are not limited, roles and accounts are."""
+def test_principal_in_a_resource_policy_determines_whether_a_boundary_applies() -> None:
+    """Follows the table of principals: a boundary limits grants to roles and accounts, but not to users and
+    sessions.
+    """
     limit = document({"Action": "s3:ListBucket"})
     directory = user(Directory(), "ann", boundary=limit)
     role = Role(name="app", trust=document({"Principal": "*"}), created_s=1.0, boundary="limit-ann")
@@ -153,7 +155,7 @@ def test_a_boundary_limits_and_gives_nothing() -> None:
 
 
 def test_an_administrator_of_users_within_a_boundary() -> None:
-    """Its longer example: who creates users must give them one boundary, and cannot change that."""
+    """Follows the delegation example: the administrator must give new users a fixed boundary and cannot change it."""
     wanted = f"{HOME}:policy/company"
     condition = {"Condition": {"StringEquals": {"iam:PermissionsBoundary": wanted}}}
     limit = document(
@@ -182,7 +184,7 @@ def test_an_administrator_of_users_within_a_boundary() -> None:
 
 
 # ---- "AWS JSON policy elements: NotPrincipal" -------------------------------------------------------
-def test_everybody_is_denied_but_one_user_or_one_session() -> None:
+def test_not_principal_exempts_one_user_or_session() -> None:
     directory = user(user(Directory(), "bob"), "eve")
     role = Role(name="audit", trust=document({"Principal": "*"}), created_s=1.0)
     directory = ops.changed(directory, roles=(role,))
@@ -230,10 +232,10 @@ def test_sets_of_values(operator: str, tags: tuple[str, ...], holds: bool) -> No
     ("operator", "by_key", "by_session", "with_code"),
     [("Bool", NOTHING, DENY, NOTHING), ("BoolIfExists", DENY, DENY, NOTHING)],
 )
-def test_who_is_denied_without_a_second_factor(
+def test_deny_without_mfa(
     operator: str, by_key: Decision, by_session: Decision, with_code: Decision
 ) -> None:
-    """A key of long standing says nothing of a second factor; only IfExists takes that for none."""
+    """Requests with a long-term key have no MFA context key. Only IfExists treats that as no MFA."""
     condition = {operator: {"aws:MultiFactorAuthPresent": "false"}}
     directory = user(Directory(), "ann", document({"Effect": "Deny", "Condition": condition}))
     ann = who(directory, "ann")
@@ -254,7 +256,7 @@ def test_who_is_denied_without_a_second_factor(
 
 
 # ---- "IAM policy elements: Variables and tags" ------------------------------------------------------
-def test_one_policy_for_the_homes_of_all() -> None:
+def test_one_policy_for_all_home_directories() -> None:
     homes = document(
         {
             "Action": "s3:ListBucket",
@@ -276,7 +278,7 @@ def test_one_policy_for_the_homes_of_all() -> None:
 
 
 def test_ids_of_principals_in_conditions() -> None:
-    """Its table of principal key values: a user's unique id, an account's number."""
+    """Follows the table of principal key values: `aws:userid` is the user's unique id."""
     directory = user(Directory(), "ann", document({"Action": "s3:*"}))
     ann = who(directory, "ann")
     get = asked("s3:GetObject", "arn:aws:s3:::b/k")

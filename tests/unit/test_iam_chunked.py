@@ -1,4 +1,4 @@
-"""aws-chunked: the published examples, and every way in which a body may be wrong."""
+"""Tests aws-chunked decoding with AWS's published examples and with malformed bodies."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def encode(
     key: bytes = KEY,
     seed: str = SEED,
 ) -> list[bytes]:
-    """The body as its frames: one for each chunk, the last chunk, the trailer."""
+    """Returns the body as frames: one per chunk, then the final chunk and the trailer."""
     frames = []
     previous = seed
     for chunk in [*chunks, b""]:
@@ -173,7 +173,7 @@ def test_a_large_chunk_is_passed_on_without_a_copy() -> None:
     assert slices[0].obj is body.obj
 
 
-def test_progress_is_told() -> None:
+def test_progress_is_reported() -> None:
     decoding = decoder(UNSIGNED_TRAILER, 3)
     decoding.feed(b"3\r\nab")
     assert decoding.received == 2 and not decoding.done
@@ -218,7 +218,7 @@ def test_more_than_announced_is_refused_at_the_chunk_header() -> None:
     assert caught.value.code == "IncompleteBody"
 
 
-def test_a_trailer_signed_by_nobody_is_refused() -> None:
+def test_trailer_with_a_wrong_signature_is_refused() -> None:
     frames = encode(SIGNED_TRAILER, CHUNKS, {CRC: "AAAAAA=="})
     body = b"".join(frames)
     for wrong in (
@@ -284,7 +284,7 @@ def test_a_signed_form_needs_a_signature_on_each_chunk() -> None:
         b"x-amz-checksum-crc32c:AAAA\r\nx-amz-trailer-signature:aa\r\n\r\n",
     ],
 )
-def test_trailers_are_what_was_announced(tail: bytes) -> None:
+def test_trailers_must_match_the_announcement(tail: bytes) -> None:
     body = b"0\r\n" + tail
     assert code_of(decoder(UNSIGNED_TRAILER, 0, (CRC,)), body) == "MalformedTrailerError"
 
@@ -300,7 +300,7 @@ def test_a_trailer_is_refused_where_the_form_has_none() -> None:
     assert code_of(decoder(SIGNED, LENGTH), body) == "InvalidRequest"
 
 
-def test_wrong_use_is_told_at_once() -> None:
+def test_invalid_arguments_raise_value_error() -> None:
     with pytest.raises(ValueError, match="aws-chunked"):
         decoder(PayloadKind.UNSIGNED, 1)
     with pytest.raises(ValueError, match="negative"):

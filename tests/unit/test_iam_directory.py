@@ -1,4 +1,4 @@
-"""Operations on the directory, what they refuse, and the decisions it leads to."""
+"""Tests directory operations, their errors and the resulting authorization decisions."""
 
 from __future__ import annotations
 
@@ -133,7 +133,7 @@ def test_decisions_of_attached_policies() -> None:
     assert authorize(directory, ann, PUT) is Decision.IMPLICIT_DENY
 
 
-def test_groups_give_and_deny() -> None:
+def test_group_policies_apply_to_members() -> None:
     directory = ops.add_group(ann_and_bob(), "team", now_s=1.0)
     directory = policies.attach(directory, "readwrite", group="team")
     ann = principal(directory, "HFANN")
@@ -148,7 +148,7 @@ def test_groups_give_and_deny() -> None:
     assert authorize(left, ann, PUT) is Decision.IMPLICIT_DENY
 
 
-def test_a_replaced_policy_counts_at_once() -> None:
+def test_replaced_policy_takes_effect_immediately() -> None:
     directory = policies.put_policy(ann_and_bob(), "mine", DENY_PUT)
     directory = policies.attach(directory, "mine", user="ann")
     ann = principal(directory, "HFANN")
@@ -158,7 +158,7 @@ def test_a_replaced_policy_counts_at_once() -> None:
     assert authorize(directory, ann, home) is Decision.ALLOW
 
 
-def test_a_request_cannot_say_who_it_is() -> None:
+def test_request_context_cannot_override_the_principal() -> None:
     directory = policies.put_policy(ann_and_bob(), "home", HOME)
     directory = policies.attach(directory, "home", user="ann")
     ann = principal(directory, "HFANN")
@@ -169,7 +169,7 @@ def test_a_request_cannot_say_who_it_is() -> None:
     assert authorize(directory, ann, anns) is Decision.ALLOW
 
 
-def test_root_is_above_policies_and_the_disabled_below() -> None:
+def test_root_is_always_allowed_and_disabled_users_never() -> None:
     directory = policies.attach(ann_and_bob(), "admin", user="ann")
     ann = principal(directory, "HFANN")
     anything = Request("admin:RestartNode", "*")
@@ -195,7 +195,7 @@ def bucket_policy(effect: str, who: object) -> object:
     return parse(source, PolicyKind.RESOURCE, bucket="b")
 
 
-def test_bucket_policies_join_in() -> None:
+def test_bucket_policies_are_evaluated() -> None:
     directory = policies.attach(ann_and_bob(), "readonly", user="ann")
     ann, bob = principal(directory, "HFANN"), principal(directory, "HFBOB")
 
@@ -281,13 +281,13 @@ def test_refusals(error: type[DirectoryError], operation: Callable[[Directory], 
     assert caught.value.kind and isinstance(caught.value.name, str)
 
 
-def test_errors_carry_what() -> None:
+def test_errors_carry_details() -> None:
     with pytest.raises(PolicyInUse) as caught:
         policies.remove_policy(full(), "mine")
     assert (caught.value.users, caught.value.groups) == (("ann",), ("team",))
     with pytest.raises(MalformedPolicy):
         policies.put_policy(full(), "other", "{}")
-    with pytest.raises(ValueError, match="one of them"):
+    with pytest.raises(ValueError, match="exactly one"):
         policies.attach(full(), "mine")
 
 
@@ -303,7 +303,7 @@ def test_limits(monkeypatch: pytest.MonkeyPatch) -> None:
         policies.attach(full(), "readonly", user="ann")
 
 
-def test_doing_it_again_changes_nothing() -> None:
+def test_attach_and_add_member_are_idempotent() -> None:
     directory = full()
     assert policies.attach(directory, "mine", user="ann") is directory
     assert ops.add_member(directory, "team", "bob") is directory
@@ -337,7 +337,7 @@ def test_secrets_do_not_show() -> None:
     assert "s" * 40 not in repr(lookup(directory, "HFANN"))
 
 
-def test_bytes_that_are_no_directory() -> None:
+def test_invalid_bytes_are_a_corrupt_directory() -> None:
     good = stored.encode(full())
     newer = msgspec.msgpack.encode({"format": stored.FORMAT + 1, "directory": {}})
     for bad in (b"", b"x", good[:-1], good + b"x", newer, b"\x93" * 100_000):

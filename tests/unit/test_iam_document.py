@@ -1,4 +1,4 @@
-"""Policy documents: what is taken, what is refused when it is written, and what is kept."""
+"""Tests the parsing and validation of policy documents."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def refused(source: bytes | str, kind: PolicyKind = PolicyKind.IDENTITY, bucket:
     return str(caught.value)
 
 
-def test_a_document_keeps_its_text_and_tells_its_meaning() -> None:
+def test_parse_keeps_the_text_and_extracts_statements() -> None:
     source = """{
       "Version": "2012-10-17", "Id": "one",
       "Statement": {"Sid": "S1", "Effect": "Deny", "NotAction": ["s3:Get*", "s3:List*"],
@@ -44,14 +44,14 @@ def test_a_document_keeps_its_text_and_tells_its_meaning() -> None:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
-def test_a_document_is_read_as_editors_save_it(encoding: str) -> None:
+def test_document_may_use_any_unicode_encoding(encoding: str) -> None:
     source = text(ALLOW, Id="Z\xfcrich").replace("{", "{\r\n", 1)
     assert parse(source.encode(encoding)) == parse(source)
     assert parse("\ufeff" + source) == parse(source)
 
 
 @pytest.mark.parametrize(
-    ("source", "says"),
+    ("source", "expected"),
     [
         ("", "not JSON"),
         ("[]", "object"),
@@ -62,14 +62,14 @@ def test_a_document_is_read_as_editors_save_it(encoding: str) -> None:
         ("[" * 15000, "nested"),
         ('{"Version": NaN}', "not JSON"),
         (" " * (MAX_DOCUMENT_BYTES + 1), "larger"),
-        ('{"Version": "2012-10-17", "Version": "2012-10-17"}', "twice"),
-        (text(), "no statement"),
-        (json.dumps({"Version": "2012-10-17"}), "no statement"),
+        ('{"Version": "2012-10-17", "Version": "2012-10-17"}', "duplicate"),
+        (text(), "at least one statement"),
+        (json.dumps({"Version": "2012-10-17"}), "at least one statement"),
         (text(ALLOW, Version="2020-01-01"), "Version"),
-        (text(ALLOW, Comment="x"), "'Comment' is not known"),
+        (text(ALLOW, Comment="x"), "unknown element 'Comment'"),
         (text(ALLOW, Id=7), "Id"),
         (text("x"), "Statement[0]"),
-        (text(ALLOW, ALLOW | {"Priority": 1}), "Statement[1]: the element 'Priority'"),
+        (text(ALLOW, ALLOW | {"Priority": 1}), "Statement[1]: unknown element 'Priority'"),
         (text(ALLOW | {"Effect": "allow"}), "Statement[0].Effect"),
         (text({k: v for k, v in ALLOW.items() if k != "Effect"}), "Effect"),
         (text({k: v for k, v in ALLOW.items() if k != "Action"}), "Action"),
@@ -82,33 +82,33 @@ def test_a_document_is_read_as_editors_save_it(encoding: str) -> None:
         (text(ALLOW | {"Action": "s3:Get Object"}), "not a valid action"),
         (text(ALLOW | {"Resource": "bucket/*"}), "not an ARN"),
         (text(ALLOW | {"Resource": "arn:aws:s3"}), "not an ARN"),
-        (text(ALLOW | {"Resource": "arn:aws:s3:::b/${aws:nonsense}"}), "no policy variable"),
+        (text(ALLOW | {"Resource": "arn:aws:s3:::b/${aws:nonsense}"}), "unknown policy variable"),
         (text(ALLOW | {"Resource": "arn:aws:s3:::b/${aws:username"}), "not closed"),
         (text(ALLOW | {"Resource": "arn:aws:s3:::b/${a b}"}), "condition key"),
         (text(ALLOW | {"Sid": 3}), "Sid"),
         (text(ALLOW | {"Sid": "a"}, ALLOW | {"Sid": "a"}), "unique"),
-        (text(ALLOW | {"Principal": "*"}), "no Principal"),
+        (text(ALLOW | {"Principal": "*"}), "not have a Principal"),
     ],
 )
-def test_what_is_refused(source: bytes | str, says: str) -> None:
-    assert says in refused(source)
+def test_malformed_documents_are_rejected(source: bytes | str, expected: str) -> None:
+    assert expected in refused(source)
 
 
 @pytest.mark.parametrize(
-    ("condition", "says"),
+    ("condition", "expected"),
     [
         ([], "object"),
         ({"StringEquals": {}}, "empty"),
-        ({"StringSame": {"aws:username": "a"}}, "no condition operator"),
-        ({"ForSomeValues:StringEquals": {"aws:username": "a"}}, "no condition operator"),
-        ({"NullIfExists": {"aws:username": "true"}}, "no condition operator"),
-        ({"ForAnyValue:Null": {"aws:username": "true"}}, "no condition operator"),
-        ({"StringEquals": {"aws:nonsense": "a"}}, "no condition key"),
-        ({"StringEquals": {"s3:ExistingObjectTag/": "a"}}, "no condition key"),
+        ({"StringSame": {"aws:username": "a"}}, "unknown condition operator"),
+        ({"ForSomeValues:StringEquals": {"aws:username": "a"}}, "unknown condition operator"),
+        ({"NullIfExists": {"aws:username": "true"}}, "unknown condition operator"),
+        ({"ForAnyValue:Null": {"aws:username": "true"}}, "unknown condition operator"),
+        ({"StringEquals": {"aws:nonsense": "a"}}, "unknown condition key"),
+        ({"StringEquals": {"s3:ExistingObjectTag/": "a"}}, "unknown condition key"),
         ({"StringEquals": {"aws:username": []}}, "empty"),
         ({"StringEquals": {"aws:username": {"a": 1}}}, "strings, numbers"),
-        ({"StringEquals": {"aws:username": "a", "AWS:Username": "b"}}, "twice"),
-        ({"StringLike": {"aws:username": "${aws:nonsense}"}}, "no policy variable"),
+        ({"StringEquals": {"aws:username": "a", "AWS:Username": "b"}}, "duplicate"),
+        ({"StringLike": {"aws:username": "${aws:nonsense}"}}, "unknown policy variable"),
         ({"NumericEquals": {"s3:max-keys": "ten"}}, "numbers"),
         ({"NumericEquals": {"s3:max-keys": "1e999"}}, "numbers"),
         ({"DateLessThan": {"aws:CurrentTime": "tomorrow"}}, "dates"),
@@ -119,8 +119,8 @@ def test_what_is_refused(source: bytes | str, says: str) -> None:
         ({"ArnLike": {"aws:PrincipalArn": "user/me"}}, "not an ARN"),
     ],
 )
-def test_conditions_that_are_refused(condition: object, says: str) -> None:
-    assert says in refused(text(ALLOW | {"Condition": condition}))
+def test_conditions_that_are_refused(condition: object, expected: str) -> None:
+    assert expected in refused(text(ALLOW | {"Condition": condition}))
 
 
 def test_tag_keys_differ_by_case_and_other_keys_do_not() -> None:
@@ -145,11 +145,11 @@ def test_principals_of_a_bucket_policy() -> None:
     assert len(named.entries) == 3  # type: ignore[attr-defined]
     for wrong in ("x", {"AWS": "user"}, {"AWS": "arn:aws:iam::1:user/*"}, {"LDAP": "x"}, {}, []):
         refused(text(ALLOW | {"Principal": wrong}), PolicyKind.RESOURCE)
-    assert "Deny only" in refused(text(ALLOW | {"NotPrincipal": "*"}), PolicyKind.RESOURCE)
+    assert "only with Deny" in refused(text(ALLOW | {"NotPrincipal": "*"}), PolicyKind.RESOURCE)
     assert "one of Principal" in refused(text(ALLOW), PolicyKind.RESOURCE)
 
 
-def test_a_bucket_policy_speaks_of_its_bucket_only() -> None:
+def test_bucket_policy_may_name_only_its_bucket() -> None:
     def put(resource: str) -> None:
         source = text(ALLOW | {"Principal": "*", "Resource": resource})
         parse(source, PolicyKind.RESOURCE, bucket="b")
@@ -173,7 +173,7 @@ def test_a_trust_policy_has_principals_and_no_resource() -> None:
     }
     document = parse(text(statement), PolicyKind.TRUST)
     assert document.statements[0].resources == ()
-    assert "no resources" in refused(text(statement | {"Resource": "*"}), PolicyKind.TRUST)
+    assert "not have resources" in refused(text(statement | {"Resource": "*"}), PolicyKind.TRUST)
     assert "not a valid action" in refused(
         text(statement | {"Action": "s3:GetObject"}), PolicyKind.TRUST
     )

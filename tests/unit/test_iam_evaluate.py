@@ -41,7 +41,7 @@ def ask(
     return evaluate(policies, request)
 
 
-def test_deny_over_allow_over_nothing() -> None:
+def test_explicit_deny_overrides_allow_and_the_default_is_deny() -> None:
     allow = policy({"Action": "s3:GetObject"})
     deny = policy({"Effect": "Deny", "Resource": "arn:aws:s3:::b/secret/*"})
     assert ask() is SILENT
@@ -358,9 +358,7 @@ def test_loading_compiles_once() -> None:
 
 
 @pytest.mark.parametrize(("name", "actions"), STANDS_FOR.items())
-def test_an_action_of_the_admin_api_is_another_name_for_aws_s(
-    name: str, actions: tuple[str, ...]
-) -> None:
+def test_admin_actions_are_aliases_of_aws_actions(name: str, actions: tuple[str, ...]) -> None:
     for action in actions:
         assert ask(policy({"Action": name}), action=action) is ALLOW
         assert ask(policy({"Action": "admin:*"}), action=action) is ALLOW
@@ -370,7 +368,7 @@ def test_an_action_of_the_admin_api_is_another_name_for_aws_s(
     assert ask(policy({"Action": name}), action="iam:PutUserPolicy") is SILENT
 
 
-def test_who_is_kept_from_iam_is_so_by_its_other_names() -> None:
+def test_iam_restrictions_also_cover_admin_aliases() -> None:
     power_user = policy({"NotAction": ["iam:*", "organizations:*", "account:*"]})
     mixed = policy({"Action": ["admin:*", "s3:*"]}, {"Effect": "Deny", "Action": "iam:*"})
     for actions in STANDS_FOR.values():
@@ -383,7 +381,7 @@ def test_who_is_kept_from_iam_is_so_by_its_other_names() -> None:
 
 @pytest.mark.parametrize("operator", ["ArnEquals", "StringEquals", "ArnLike"])
 @pytest.mark.parametrize("pair", SAME_POLICY.items())
-def test_a_rule_about_a_built_in_policy_holds_for_its_other_name(
+def test_condition_on_a_built_in_policy_covers_its_alias(
     operator: str, pair: tuple[str, str]
 ) -> None:
     arns = [f"arn:aws:iam::aws:policy/{name}" for name in pair]

@@ -1,4 +1,4 @@
-"""Second factors: the codes of RFC 6238, and that each is taken once."""
+"""Tests MFA devices: RFC 6238 codes, each of which is accepted only once."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ def code(steps: int = 0) -> str:
 
 
 def world(ahead: int = 0) -> Directory:
-    """Ann with her phone, whose clock is ahead by so many steps; its codes up to now's are used."""
+    """Returns a directory where ann has an enabled device whose clock is `ahead` steps fast. Its current code is
+    used.
+    """
     directory = ops.add_user(Directory(), "ann", now_s=1.0)
     device = MfaDevice(name="phone", secret=SECRET, created_s=1.0)
     directory = mfa.add_device(directory, device)
@@ -38,13 +40,13 @@ def world(ahead: int = 0) -> Directory:
         (20_000_000_000, "353130"),
     ],
 )
-def test_codes_are_those_of_the_standard(time_s: int, expected: str) -> None:
+def test_codes_match_rfc_6238(time_s: int, expected: str) -> None:
     """The last six digits of the table in appendix B."""
     assert mfa.code_at(SECRET, time_s // mfa.STEP_S) == expected
 
 
 @pytest.mark.parametrize("ahead", [0, 7, -100])
-def test_a_code_is_taken_once_and_none_before_it(ahead: int) -> None:
+def test_used_and_earlier_codes_are_rejected(ahead: int) -> None:
     directory = world(ahead)
 
     def use(found: Directory, given: str, later_s: float = 0.0) -> Directory:
@@ -62,7 +64,7 @@ def test_a_code_is_taken_once_and_none_before_it(ahead: int) -> None:
     assert use(used, code(ahead + 2), 30.0).version == used.version + 1
 
 
-def test_devices_belong_to_one_user_until_they_are_given_back() -> None:
+def test_device_belongs_to_one_user_until_deactivated() -> None:
     directory = ops.add_user(world(), "bob", now_s=1.0)
     later_s = NOW_S + 300
     codes = code(10), code(11)

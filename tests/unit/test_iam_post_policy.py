@@ -1,4 +1,4 @@
-"""Uploads by a form, with forms as boto3 makes them."""
+"""Tests POST policies for form uploads, with forms signed by botocore."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def form(conditions: object = None, expiration: object = EXPIRATION, **more: str
 
 
 def signed(document: bytes) -> dict[str, str]:
-    """A form around any bytes, with a signature that holds."""
+    """Returns a validly signed form with `document` as its policy."""
     fields = form()
     fields["policy"] = base64.b64encode(document).decode()
     key = signing_key(SECRET, "20151229", "us-east-1", "s3")
@@ -63,7 +63,7 @@ def refused(fields: dict[str, str], **options: object) -> AuthError:
     return caught.value
 
 
-def test_a_form_of_boto_holds() -> None:
+def test_form_signed_by_botocore_is_accepted() -> None:
     fields = form()
     auth = sigv4.parse_post_form(fields)
     assert auth.kind is AuthKind.POST_POLICY and auth.access_key == "AKID"
@@ -125,18 +125,18 @@ def test_an_expired_policy_is_refused() -> None:
         [{"acl": "public-read"}] * 300,
     ],
 )
-def test_policies_that_make_no_sense(conditions: object) -> None:
+def test_invalid_conditions_are_rejected(conditions: object) -> None:
     document = {"expiration": EXPIRATION, "conditions": conditions}
     assert refused(signed(json.dumps(document).encode())).code == "InvalidPolicyDocument"
 
 
 @pytest.mark.parametrize("document", [b"", b"{", b"[]", b"\xff", b"[" * 15000, b" " * 30000])
-def test_documents_that_are_none(document: bytes) -> None:
+def test_invalid_documents_are_rejected(document: bytes) -> None:
     assert refused(signed(document)).code == "InvalidPolicyDocument"
 
 
 @pytest.mark.parametrize("expiration", [None, 5, "soon", "0000-00-00T00:00:00Z"])
-def test_expirations_that_make_no_sense(expiration: object) -> None:
+def test_invalid_expirations_are_rejected(expiration: object) -> None:
     assert refused(form(expiration=expiration)).code == "InvalidPolicyDocument"
 
 

@@ -1,4 +1,4 @@
-"""Whom policies with principals speak of: by name, by id, and who is left out by NotPrincipal."""
+"""Tests how policies match principals: by name, by id and through NotPrincipal."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def session_of(role: Role, name: str) -> Principal:
 
 # ---- NotPrincipal -----------------------------------------------------------------------------------
 @pytest.mark.parametrize("root", [f"{HOME}:root", ACCOUNT_ID])
-def test_not_principal_of_a_user_and_his_account_leaves_out_that_user_alone(root: str) -> None:
+def test_not_principal_of_a_user_and_their_account_exempts_only_that_user(root: str) -> None:
     directory = with_users("ann", "bob")
     for named in (by_id, lambda _, found: compiled(parse(found, PolicyKind.RESOURCE))):
         denied = named(directory, text("Deny", "NotPrincipal", {"AWS": [f"{HOME}:user/ann", root]}))
@@ -77,9 +77,9 @@ def test_not_principal_of_a_user_and_his_account_leaves_out_that_user_alone(root
         assert authorize(directory, who(directory, "bob"), GET, resource_policy=whole) is NOTHING
 
 
-def test_not_principal_of_a_session_leaves_out_no_other_session_of_its_role() -> None:
+def test_not_principal_of_a_session_exempts_no_other_session_of_its_role() -> None:
     role = Role(name="audit", trust=text("Allow", "Principal", "*"), created_s=1.0)
-    directory = msg_with(role)
+    directory = with_role(role)
     session = f"arn:aws:sts::{ACCOUNT_ID}:assumed-role/audit/app"
     above = [f"{HOME}:role/audit", f"{HOME}:root"]
     one = by_id(directory, text("Deny", "NotPrincipal", {"AWS": [session, *above]}))
@@ -90,12 +90,12 @@ def test_not_principal_of_a_session_leaves_out_no_other_session_of_its_role() ->
     assert authorize(directory, other, GET, resource_policy=every) is NOTHING
 
 
-def msg_with(role: Role) -> Directory:
+def with_role(role: Role) -> Directory:
     return ops.changed(with_users("ann", "bob"), roles=(role,))
 
 
 # ---- ids --------------------------------------------------------------------------------------------
-def test_who_is_made_anew_has_nothing_of_the_one_before() -> None:
+def test_recreated_user_inherits_no_grants() -> None:
     before = with_users("ann")
     after = with_users("ann", now_s=2.0)
     for principal in ({"AWS": f"{HOME}:user/ann"}, {"CanonicalUser": canonical_id("ann")}):
@@ -104,7 +104,7 @@ def test_who_is_made_anew_has_nothing_of_the_one_before() -> None:
         assert authorize(after, who(after, "ann"), GET, resource_policy=allowed) is NOTHING
 
 
-def test_who_is_renamed_or_moved_stays_who_he_was() -> None:
+def test_renamed_or_moved_user_keeps_grants() -> None:
     directory = with_users("ann", "bob")
     document = text("Allow", "Principal", {"AWS": f"{HOME}:user/ann"})
     allowed = by_id(directory, document)
@@ -126,9 +126,9 @@ def trusting(name: str) -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": statement})
 
 
-def test_a_trust_policy_that_is_stored_by_name_means_who_has_it_when_it_is_read() -> None:
+def test_trust_policy_stored_by_name_is_resolved_when_read() -> None:
     role = Role(name="backup", trust=trusting("ann"), created_s=1.0)
-    raw = stored.encode(msg_with(role))  # as the version before wrote it
+    raw = stored.encode(with_role(role))  # as the previous version stored it
     read = ids.roles_by_id(stored.decode(raw))
     assert may_assume(read, who(read, "ann"), ACCOUNT_ID, read.role_index["backup"], {})
     assert ids.roles_by_id(read) is read
@@ -138,7 +138,7 @@ def test_a_trust_policy_that_is_stored_by_name_means_who_has_it_when_it_is_read(
     assert not may_assume(again, who(again, "ann"), ACCOUNT_ID, again.role_index["backup"], {})
 
 
-def test_new_trust_policies_name_nobody_who_is_not_there() -> None:
+def test_trust_policy_rejects_unknown_principals() -> None:
     directory = with_users("ann")
 
     def add(name: str) -> Directory:
@@ -151,8 +151,8 @@ def test_new_trust_policies_name_nobody_who_is_not_there() -> None:
 
 
 # ---- owners -----------------------------------------------------------------------------------------
-def test_who_is_made_anew_owns_nothing_of_the_one_before() -> None:
-    stored_before = with_users("ann", "bob")  # users of the version before own by their names
+def test_recreated_user_inherits_no_ownership() -> None:
+    stored_before = with_users("ann", "bob")  # users from the previous version own by name
     moved = ops.move_user(stored_before, "ann", "/staff/")
     assert ids.assign_owner_names(stored_before, moved) == moved
     owners = {who(stored_before, "ann").owner}
@@ -180,14 +180,14 @@ def test_an_owner_stays_the_same_through_renames_and_storage() -> None:
         directory = stored.decode(stored.encode(renamed))
         assert directory.user_index[new].first_name == owner
         assert directory.canonical_index[canonical_id(owner)] == new
-    # The name of who was renamed is free, and what he made is still his.
+    # A renamed user's old name can be reused, and the user keeps what they own.
     renamed = ops.rename_user(directory, "ann", "eve")
     again = ids.assign_owner_names(renamed, ops.add_user(renamed, "ann", now_s=3.0))
     assert again.user_index["eve"].first_name == owner != again.user_index["ann"].first_name
 
 
 # ---- temporary credentials --------------------------------------------------------------------------
-def test_sessions_of_a_key_reach_identities_only_with_a_second_factor() -> None:
+def test_session_credentials_need_mfa_for_iam_actions() -> None:
     directory = with_users("ann")
     session = Session(
         access_key_id="HT1", secret="s" * 40, issued_s=1.0, expires_s=9e9, parent="HFann"

@@ -1,4 +1,4 @@
-"""Wrapping, sealing and the making of access keys."""
+"""Tests key wrapping, sealing and access key generation."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_a_wrapped_key_opens_with_its_kek_only(kek: bytes) -> None:
         secrets.unwrap_key(kek, wrapped[:-1], cluster_id=CLUSTER)
 
 
-def test_sealed_bytes_are_bound_to_key_place_and_purpose(kek: bytes) -> None:
+def test_sealed_bytes_are_bound_to_key_context_and_purpose(kek: bytes) -> None:
     sealed = secrets.seal(DATA_KEY, b"the directory", NONCE, b"iam/directory")
     assert b"the directory" not in sealed
     assert secrets.open_sealed(DATA_KEY, sealed, b"iam/directory") == b"the directory"
@@ -58,7 +58,7 @@ def test_sealed_bytes_are_bound_to_key_place_and_purpose(kek: bytes) -> None:
     for length in range(len(sealed)):
         with pytest.raises(SealBroken):
             secrets.open_sealed(DATA_KEY, sealed[:length], b"iam/directory")
-    # What was sealed is no wrapped key, even of the right length and under the same key.
+    # Sealed data is not accepted as a wrapped key, even with the same length and key.
     with pytest.raises(WrongSecret):
         secrets.unwrap_key(kek, secrets.seal(kek, DATA_KEY, NONCE, b""))
 
@@ -76,7 +76,7 @@ def test_lengths_are_checked() -> None:
             call()
 
 
-def test_access_keys_have_the_shape_of_aws() -> None:
+def test_access_keys_have_the_aws_format() -> None:
     ids = {secrets.access_key_id(bytes([n]) * 12) for n in range(256)}
     assert len(ids) == 256
     assert all(re.fullmatch(r"HF[A-Z2-7]{18}", one) for one in ids)

@@ -1,4 +1,4 @@
-"""Presigned URLs of signature version 2 against botocore's signer, and what nobody may add to them."""
+"""Tests Signature Version 2 presigned URLs against botocore's signer, and with tampered parameters."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def check(
         ("PUT", "/bucket/k?uploadId=a%2Fb&partNumber=3", {}),
     ],
 )  # fmt: skip
-def test_botocores_urls_hold(method: str, target: str, headers: dict[str, str]) -> None:
+def test_botocore_urls_are_accepted(method: str, target: str, headers: dict[str, str]) -> None:
     for token in (None, "a/session+token=="):
         url = presigned(method, target, dict(headers), token=token)
         parts = parts_of(method, url, {})
@@ -56,8 +56,8 @@ def test_botocores_urls_hold(method: str, target: str, headers: dict[str, str]) 
         check(parts_of(method, url, headers))  # the client sends them as well
 
 
-def test_boto3s_urls_of_buckets_hold() -> None:
-    """It signs /bucket/ and asks for /bucket."""
+def test_boto3_bucket_urls_are_accepted() -> None:
+    """boto3 signs /bucket/ but requests /bucket."""
     s3 = boto3.client(
         "s3",
         endpoint_url=HOST,
@@ -105,7 +105,7 @@ def test_nothing_can_be_added_to_a_url() -> None:
         assert code_of(parts_of("GET", f"{url}&{name}", {})) == "AccessDenied"
 
 
-def test_it_is_for_s3_alone_and_complete() -> None:
+def test_sigv2_is_for_s3_only_and_needs_all_parameters() -> None:
     url = presigned("GET", "/bucket/key")
     assert code_of(parts_of("GET", url, {}), host_bucket=None) == "InvalidRequest"
     for query in ("AWSAccessKeyId=a&Signature=b", "acl&Signature=x", "AWSAccessKeyId=a&Expires=1"):
@@ -117,7 +117,7 @@ def test_it_is_for_s3_alone_and_complete() -> None:
 
 
 def test_the_bucket_is_signed_wherever_it_is_named() -> None:
-    """The host is not: who has a URL for /a/b must not read a/b of another bucket by that one's host name."""
+    """The host is not signed, so a URL for /a/b must not read a/b from another bucket through its host name."""
     url = presigned("GET", "/a/b")
     assert code_of(parts_of("GET", url, {}), host_bucket="other") == "SignatureDoesNotMatch"
     request = AWSRequest("GET", "http://other.s3.test/a/b", auth_path="/other/a/b")

@@ -114,7 +114,7 @@ def presigned_parts(query: str = PRESIGNED_QUERY) -> RequestParts:
 
 
 @pytest.mark.parametrize("parts", PUBLISHED, ids=lambda parts: parts.raw_path.decode())
-def test_published_header_examples_hold(parts: RequestParts) -> None:
+def test_published_header_examples_verify(parts: RequestParts) -> None:
     assert len(check(parts).signing_key) == 32
 
 
@@ -124,7 +124,7 @@ def test_the_unescaped_dollar_of_the_published_put_is_the_same_key() -> None:
     assert check(raw) == check(parts)
 
 
-def test_published_presigned_example_holds() -> None:
+def test_published_presigned_example_verifies() -> None:
     parts = presigned_parts()
     auth = sigv4.parse(parts)
     assert auth.kind is AuthKind.PRESIGNED and auth.expires_s == 86400
@@ -202,11 +202,11 @@ def own_signed(query: list[tuple[str, str]], now_s: float = NOW_S) -> RequestPar
     return parts_of("GET", url, headers | added)
 
 
-def test_own_header_signature_holds() -> None:
+def test_own_header_signature_verifies() -> None:
     check(own_signed([("prefix", "a b/+ü"), ("list-type", "2"), ("delimiter", "")]))
 
 
-def test_own_presigned_url_holds_and_header_is_bound() -> None:
+def test_own_presigned_url_verifies_and_binds_its_header() -> None:
     target = sigv4.presign(
         "PUT",
         "node:9000",
@@ -286,7 +286,7 @@ def test_repeated_headers_are_joined_in_order() -> None:
     assert check(twice) == check(joined)
 
 
-def test_expect_that_a_proxy_took_away_still_counts() -> None:
+def test_expect_header_removed_by_a_proxy_still_verifies() -> None:
     headers = {"host": "h", "expect": "100-continue"}
     added = sigv4.sign_headers(
         "PUT", "/k", [], headers, ACCESS_KEY, SECRET, "us-east-1", NOW_S, EMPTY_SHA256
@@ -333,7 +333,7 @@ def test_date_header_stands_in_for_amz_date() -> None:
             sigv4.parse(with_header(parts, b"date", bad))
 
 
-def test_a_moment_that_does_not_exist_is_refused() -> None:
+def test_impossible_date_is_refused() -> None:
     value = dict(PUBLISHED[0].headers)[b"authorization"].replace(b"20130524", b"20131399")
     parts = with_header(PUBLISHED[0], b"authorization", value)
     parts = with_header(parts, b"x-amz-date", b"20131399T000000Z")
@@ -399,7 +399,7 @@ def test_malformed_authorization(authorization: str, code: str | None) -> None:
     assert caught.value.code == code
 
 
-def test_sigv2_refusals_say_so() -> None:
+def test_sigv2_header_error_names_sigv2() -> None:
     with pytest.raises(AuthError, match="SigV2"):
         sigv4.parse(with_header(PUBLISHED[2], b"authorization", b"AWS a:b"))
 

@@ -1,4 +1,4 @@
-"""A node's own copy of the identities: what it is good for at a start without a quorum, and what it must not do."""
+"""Tests a node's local copy of the identities, which it uses when it starts without a quorum."""
 
 from __future__ import annotations
 
@@ -15,32 +15,32 @@ from node.buckets.documents import Document
 from node.errors import Unavailable
 from node.identity.directory_encryption import DOCUMENT, DirectoryCipher, Keks
 from tests.fakes.virtual_time import SeededRng, run_virtual
-from tests.unit.identity_world import CLUSTER_ID, KEKS, World
+from tests.unit.identity_cluster import CLUSTER_ID, KEKS, IdentityCluster
 
 
-def _in_world(story: Callable[[World], Awaitable[None]]) -> None:
+def run_scenario(scenario: Callable[[IdentityCluster], Awaitable[None]]) -> None:
     async def main() -> None:
-        await story(World())
+        await scenario(IdentityCluster())
 
     run_virtual(main())
 
 
-async def _name(world: World, key: tuple[str, str], number: int = 1) -> str:
+async def _name(world: IdentityCluster, key: tuple[str, str], number: int = 1) -> str:
     parts = world.request(*key)
     found = await world.identity(number).authenticate(parts, deadline=world.by(5))
     return found.caller.name
 
 
-async def _power_off(world: World) -> None:
-    """Every node's process ends; what is on the drives stays."""
+async def _power_off(world: IdentityCluster) -> None:
+    """Restarts every node, keeping only what is on its drives."""
     await asyncio.sleep(limits.IDENTITY_REFRESH_INTERVAL_S * 2)
     for name in world.names:
         await world.nodes[name].identity.close()
         world.restart(name)
-    world.dark.update(world.names)
+    world.offline.update(world.names)
 
 
-async def _with_users(world: World) -> tuple[str, str]:
+async def _with_users(world: IdentityCluster) -> tuple[str, str]:
     for number in (1, 2, 3, 4):
         world.identity(number).start()
     key = await world.new_key("ann")
@@ -48,8 +48,8 @@ async def _with_users(world: World) -> tuple[str, str]:
     return key
 
 
-def test_users_get_in_at_a_start_without_a_quorum() -> None:
-    async def story(world: World) -> None:
+def test_users_authenticate_after_a_start_without_quorum() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await _with_users(world)
         world.store.reachable = False
         for number in (1, 2, 3, 4):
@@ -59,28 +59,28 @@ def test_users_get_in_at_a_start_without_a_quorum() -> None:
             assert await _name(world, key, number) == "ann"
             assert world.identity(number).ready and world.identity(number).version == 2
             assert world.node(number).seen.version == 2
-        with pytest.raises(Unavailable):  # it may have been made elsewhere: nobody denies it now
+        with pytest.raises(Unavailable):  # the key may exist elsewhere, so it is not denied
             await _name(world, ("HFUNKNOWN", "x" * 20))
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_quorum_that_never_answers_holds_nobody_up_for_long() -> None:
-    async def story(world: World) -> None:
+def test_hung_quorum_read_delays_startup_only_briefly() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await _with_users(world)
         world.store.hanging = True
         world.identity().start()
         await asyncio.sleep(limits.IDENTITY_STARTUP_QUORUM_TIMEOUT_S + 0.1)
         assert await _name(world, key) == "ann"
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_the_quorums_answer_goes_before_the_copy_from_the_first_request_on() -> None:
-    async def story(world: World) -> None:
+def test_quorum_read_takes_precedence_over_the_local_copy() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await _with_users(world)
         other = world.identity(2)
-        world.dark = {world.names[0]}
+        world.offline = {world.names[0]}
         await other.changes.set_access_key_status(
             "ann", key[0], KeyStatus.INACTIVE, deadline=world.by(5)
         )
@@ -89,27 +89,27 @@ def test_the_quorums_answer_goes_before_the_copy_from_the_first_request_on() -> 
         with pytest.raises(AuthError, match="InvalidAccessKeyId"):
             await _name(world, key)
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_copy_that_a_peer_knows_to_be_old_counts_for_nothing() -> None:
-    async def story(world: World) -> None:
+def test_copy_older_than_a_peers_version_is_not_used() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await _with_users(world)
         world.store.reachable = False
-        world.dark.clear()
+        world.offline.clear()
         world.node(3).published = 9
         world.identity().start()
         await asyncio.sleep(3)
         with pytest.raises(Unavailable):
             await _name(world, key)
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_an_older_answer_of_the_quorum_takes_the_place_of_a_newer_copy() -> None:
-    """The cluster was put back to an earlier state, this node's drives were not."""
+def test_older_quorum_version_replaces_a_newer_copy() -> None:
+    """The cluster was restored to an earlier state, but this node's drives were not."""
 
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         await _with_users(world)
         world.store.reachable = False
         world.identity().start()
@@ -121,11 +121,11 @@ def test_an_older_answer_of_the_quorum_takes_the_place_of_a_newer_copy() -> None
         await asyncio.sleep(3)
         assert world.identity().version == 1 and world.node(1).published == 1
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_drives_that_failed_get_the_copy_later() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         drives = world.node(1).drives
         drives.working = False
         world.identity().start()
@@ -136,11 +136,11 @@ def test_drives_that_failed_get_the_copy_later() -> None:
         await asyncio.sleep(3)
         assert drives.data
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_copy_that_rotted_or_is_another_clusters_is_not_used() -> None:
-    async def story(world: World) -> None:
+def test_corrupt_or_foreign_copy_is_not_used() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await _with_users(world)
         world.store.reachable = False
         good = world.node(1).drives.data
@@ -161,10 +161,10 @@ def test_a_copy_that_rotted_or_is_another_clusters_is_not_used() -> None:
         await asyncio.sleep(3)
         assert not stranger.identity.ready
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_the_copys_version_is_under_its_mac() -> None:
+def test_copy_version_is_authenticated() -> None:
     vault = DirectoryCipher(KEKS, CLUSTER_ID, SeededRng())
     key = vault.new_data_key()
     document = vault.seal(Directory(), key)

@@ -1,4 +1,4 @@
-"""Identities of MinIO and RustFS become those of Holdfast: all or nothing, and never more than they were."""
+"""Tests the import of MinIO and RustFS identities, which is atomic and never grants additional permissions."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ from tests.fakes.minio_archives import (
 
 READ = Request("s3:GetObject", "arn:aws:s3:::reports/may")
 LIST = Request("s3:ListBucket", "arn:aws:s3:::reports")
-CONFLICT = "exists here with another secret"
+CONFLICT = "user 'carla' already exists with a different secret"
 
 
 def planned(
     archive: dict[str, Any] | None = None, directory: Directory | None = None, root: str = ""
 ) -> Plan:
-    export, strange = minio_archive.read(iam_archive(archive))
-    assert strange == ()
+    export, unexpected = minio_archive.read(iam_archive(archive))
+    assert unexpected == ()
     return plan(directory or Directory(), export, root=root, root_key="root-key", now_s=7.0)
 
 
@@ -53,8 +53,8 @@ def decided(directory: Directory, access_key: str, request: Request) -> Decision
     return authorize(directory, found.principal, request)
 
 
-# ---- what becomes of them ------------------------------------------------------------------------------
-def test_applications_go_on_with_the_keys_that_they_have() -> None:
+# ---- users, groups and keys ----------------------------------------------------------------------
+def test_existing_access_keys_keep_working() -> None:
     found = planned()
     assert found.lost == found.conflicts == ()
     new = found.directory
@@ -62,26 +62,26 @@ def test_applications_go_on_with_the_keys_that_they_have() -> None:
     assert new.key_index["carla"][1].secret == "carla-secret"
     assert new.key_index["CARLAKEY"][0].name == "carla"
     assert new.key_index["CARLAKEY"][1].title == "backup"
-    assert lookup(new, "dora") is None  # switched off there
+    assert lookup(new, "dora") is None  # disabled in the archive
     assert new.group_index["press"].members == ("dora",)
     assert new.group_index["press"].policies == ("readwrite",)
     assert decided(new, "CARLAKEY", READ) is Decision.ALLOW
     assert stored.decode(stored.encode(new)) == new
 
 
-def test_a_policy_gives_what_it_gave_whatever_its_name_means_here() -> None:
-    """Their `readonly` does not list; ours does."""
+def test_imported_policy_keeps_its_meaning_despite_a_name_clash() -> None:
+    """MinIO's `readonly` does not allow listing, but Holdfast's does."""
     new = planned().directory
     assert new.user_index["carla"].policies == ("reports", "minio-readonly")
     assert decided(new, "carla", LIST) is Decision.IMPLICIT_DENY
     assert not {"writeonly", "diagnostics", "minio-writeonly"} & {p.name for p in new.policies}
 
 
-def test_rustfs_says_the_same_in_its_own_way() -> None:
-    """Of an early version; later ones write as MinIO does."""
+def test_rustfs_archive_gives_the_same_result() -> None:
+    """The archive is from an early RustFS version. Later versions use MinIO's format."""
     theirs, minios = planned(of_rustfs(identities())), planned()
     assert (theirs.lost, theirs.conflicts) == ((), ())
-    assert [deed.said for deed in theirs.deeds] == [deed.said for deed in minios.deeds]
+    assert [step.said for step in theirs.deeds] == [step.said for step in minios.deeds]
     new, same = theirs.directory, minios.directory
     assert {each.name: json.loads(each.document) for each in new.policies} == {
         each.name: json.loads(each.document) for each in same.policies
@@ -90,7 +90,7 @@ def test_rustfs_says_the_same_in_its_own_way() -> None:
 
 
 @pytest.mark.parametrize(
-    ("said", "seconds"),
+    ("text", "seconds"),
     [
         ("2030-01-31T00:00:00Z", 1896048000.0),
         ("2030-01-31 00:00:00.0 +00:00:00", 1896048000.0),
@@ -100,12 +100,12 @@ def test_rustfs_says_the_same_in_its_own_way() -> None:
         (None, 0.0),
     ],
 )
-def test_the_end_of_an_access_key_however_it_is_written(said: str | None, seconds: float) -> None:
-    found = {**identities(), "svcaccts": {"CARLAKEY": key("carla", "CARLAKEY", expiration=said)}}
+def test_access_key_expiration_formats(text: str | None, seconds: float) -> None:
+    found = {**identities(), "svcaccts": {"CARLAKEY": key("carla", "CARLAKEY", expiration=text)}}
     assert planned(found).directory.key_index["CARLAKEY"][1].expires_s == pytest.approx(seconds)
 
 
-def test_a_status_is_read_in_any_case_and_one_that_is_none_is_named() -> None:
+def test_status_is_case_insensitive_and_validated() -> None:
     found = identities()
     found["users"]["dora"]["status"] = " Disabled"
     assert not planned(found).directory.user_index["dora"].enabled
@@ -114,63 +114,64 @@ def test_a_status_is_read_in_any_case_and_one_that_is_none_is_named() -> None:
         planned(found)
 
 
-def test_a_date_that_is_none_is_named() -> None:
+def test_invalid_date_is_reported() -> None:
     found = {
         **identities(),
         "svcaccts": {"CARLAKEY": key("carla", "CARLAKEY", expiration="31.1.2030")},
     }
-    with pytest.raises(InvalidArchive, match=r"'CARLAKEY'.*'31.1.2030', which is no date"):
+    with pytest.raises(InvalidArchive, match=r"'CARLAKEY'.*invalid expiration.*'31.1.2030'"):
         planned(found)
 
 
-def test_a_second_import_does_nothing_and_a_later_one_what_is_new() -> None:
+def test_repeated_import_adds_only_new_entities() -> None:
     first = planned().directory
     again = planned(directory=first)
     assert again.deeds == () and again.directory is first
     later = identities()
     later["users"]["emil"] = {"secretKey": "emil-secret", "status": "enabled"}
     later["groups"]["press"]["members"].append("emil")
-    deeds = planned(later, first).deeds
-    assert [deed.action for deed in deeds] == [
+    steps = planned(later, first).deeds
+    assert [step.action for step in steps] == [
         "iam:CreateUser",
         "iam:CreateAccessKey",
         "iam:AddUserToGroup",
     ]
 
 
-def test_the_keys_of_the_root_need_its_name() -> None:
+def test_root_keys_need_the_root_user_name() -> None:
     archive = identities()
     archive["svcaccts"]["ROOTKEY"] = key("minioadmin", "ROOTKEY")
-    assert "who is no user in the archive" in planned(archive).lost[0]
+    assert "not a user in the archive" in planned(archive).lost[0]
     found = planned(archive, root="minioadmin")
     assert found.lost == ()
     assert decided(found.directory, "ROOTKEY", Request("admin:GetCluster", "*")) is Decision.ALLOW
     assert planned(archive, found.directory, root="minioadmin").deeds == ()
     taken = ops.add_user(Directory(), "minioadmin", now_s=1.0)
-    assert "without all rights" in planned(archive, taken, root="minioadmin").conflicts[0]
+    assert "not an administrator" in planned(archive, taken, root="minioadmin").conflicts[0]
 
 
 @pytest.mark.parametrize(
-    ("change", "said"),
+    ("change", "expected"),
     [
         ({"users": {"carla": {"secretKey": "another-one", "status": "enabled"}}}, CONFLICT),
-        ({"users": {"CARLA": {"secretKey": "carla-secret", "status": "enabled"}}}, "is taken"),
-        ({"users": {"root-key": {"secretKey": "carla-secret"}}}, "somebody else's"),
-        ({"policies": {"reports": allow("s3:*")}}, "exists here with another text"),
-        ({"group_mappings": {}}, "a group 'press' exists here with other policies"),
-        ({"svcaccts": {"CARLAKEY": key("carla", "CARLAKEY", secretKey="x" * 9)}}, "another secret"),
-        ({"svcaccts": {"CARLAKEY": key("dora", "CARLAKEY")}}, "somebody else's"),
+        ({"users": {"CARLA": {"secretKey": "carla-secret", "status": "enabled"}}}, "already used"),
+        ({"users": {"root-key": {"secretKey": "carla-secret"}}}, "another user"),
+        ({"policies": {"reports": allow("s3:*")}}, "different document"),
+        ({"group_mappings": {}}, "'press' already exists with different policies"),
+        (
+            {"svcaccts": {"CARLAKEY": key("carla", "CARLAKEY", secretKey="x" * 9)}},
+            "different secret",
+        ),
+        ({"svcaccts": {"CARLAKEY": key("dora", "CARLAKEY")}}, "another user"),
     ],
 )
-def test_names_that_mean_something_else_here_are_conflicts(
-    change: dict[str, Any], said: str
-) -> None:
+def test_name_clashes_are_conflicts(change: dict[str, Any], expected: str) -> None:
     first = planned().directory
     conflicts = planned({**identities(), **change}, first).conflicts
-    assert said in "\n".join(conflicts)
+    assert expected in "\n".join(conflicts)
 
 
-def test_what_has_no_counterpart_is_named() -> None:
+def test_unsupported_entities_are_reported() -> None:
     archive = identities()
     archive["users"]["a/b"] = {"secretKey": "long-enough", "status": "enabled"}
     archive["users"]["brief"] = {"secretKey": "short", "status": "enabled"}
@@ -178,16 +179,16 @@ def test_what_has_no_counterpart_is_named() -> None:
     archive["stsuser_mappings"] = {"uid=eva,dc=example": {"policy": "readwrite"}}
     archive["groups"]["press"]["status"] = "disabled"
     found = planned(archive)
-    said = "\n".join(found.lost)
+    lost = "\n".join(found.lost)
     for each in ("'a/b'", "'brief'", "does not serve admin:SetTier", "uid=eva", "group 'press'"):
-        assert each in said
+        assert each in lost
     assert found.directory.group_index["press"].policies == ()
     assert found.conflicts == ()
 
 
 @pytest.mark.parametrize("through", ["user", "group", "group with an invalid name"])
 def test_a_deny_that_is_not_imported_disables_the_users_whom_it_binds(through: str) -> None:
-    """Their other policies would allow what it denies."""
+    """Their other policies would otherwise allow what it denies."""
     archive = identities()
     deny = {**allow("s3:GetObject")["Statement"][0], "Effect": "Deny"}
     if through != "group with an invalid name":
@@ -206,7 +207,7 @@ def test_a_deny_that_is_not_imported_disables_the_users_whom_it_binds(through: s
     archive["user_mappings"]["carla"]["policy"] += ",readwrite"
     archive["svcaccts"]["NEWKEY"] = key("carla", "NEWKEY")
     later = planned(archive, planned().directory)
-    assert "carla" not in " ".join(deed.said for deed in later.deeds)
+    assert "carla" not in " ".join(step.said for step in later.deeds)
     assert "the user 'carla' is enabled here" in later.surplus[0]
 
 
@@ -251,15 +252,15 @@ def test_lists_above_a_limit_are_refused() -> None:
             planned({**archive, mappings: {holder: {"policy": ",".join(names)}}})
 
 
-# ---- access keys that may less -------------------------------------------------------------------------
-def test_a_key_with_a_policy_may_no_more_than_this_says() -> None:
-    """Neither its user's rights nor a bucket's policy that names him make up for it."""
+# ---- restricted access keys ----------------------------------------------------------------------
+def test_key_policy_limits_the_access_key() -> None:
+    """Neither the user's permissions nor a resource policy that names the user can extend it."""
     archive = identities()
     own = allow("s3:ListBucket", "s3:GetObject", resource="arn:aws:s3:::reports*")
     archive["svcaccts"]["LESS"] = key("carla", "LESS", sessionPolicy=own)
     new = planned(archive).directory
     assert decided(new, "LESS", READ) is Decision.ALLOW
-    assert decided(new, "LESS", LIST) is Decision.IMPLICIT_DENY  # his user may not
+    assert decided(new, "LESS", LIST) is Decision.IMPLICIT_DENY  # the user is not allowed to
     new = policies.attach(new, "admin", user="carla")
     assert decided(new, "LESS", LIST) is Decision.ALLOW
     write = Request("s3:PutObject", "arn:aws:s3:::reports/may")
@@ -277,7 +278,7 @@ def test_a_key_with_a_policy_may_no_more_than_this_says() -> None:
     assert other is not None and may_assume(new, other.principal, new.account, role, {})
 
 
-def test_such_keys_are_stored_so_that_older_nodes_refuse_them() -> None:
+def test_restricted_keys_use_a_format_that_older_nodes_refuse() -> None:
     plain = ops.add_user(Directory(), "ann", now_s=1.0)
     old = AccessKey(id="OLD", secret="long-enough", created_s=1.0)
     assert stored.format_of(ops.add_access_key(plain, "ann", old)) == 1
@@ -366,13 +367,13 @@ def test_a_bucket_policy_moves_with_its_bucket_and_leaves_out_what_minio_ignores
         allow("s3:GetObject", resource=None),
     ],
 )
-def test_a_policy_that_cannot_be_said_here_is_refused(document: Any) -> None:
+def test_untranslatable_policy_is_refused(document: Any) -> None:
     with pytest.raises(MalformedPolicy):
         translated(document)
 
 
 # ---- archives ------------------------------------------------------------------------------------------
-def test_our_own_archive_comes_back_as_it_went() -> None:
+def test_exported_archive_round_trips() -> None:
     archive = identities()
     archive["svcaccts"]["LESS"] = key(
         "carla",
@@ -383,9 +384,9 @@ def test_our_own_archive_comes_back_as_it_went() -> None:
     )
     whole = policies.attach(planned(archive).directory, "admin", user="carla")
     assert whole.key_index["LESS"][1].status is KeyStatus.INACTIVE
-    export, strange = minio_archive.read(minio_archive.write(whole))
+    export, unexpected = minio_archive.read(minio_archive.write(whole))
     again = plan(Directory(), export, root="", root_key="", now_s=7.0)
-    assert (strange, again.lost, again.conflicts) == ((), (), ())
+    assert (unexpected, again.lost, again.conflicts) == ((), (), ())
     assert {*again.directory.users} == {*whole.users}
     assert again.directory.groups == whole.groups
     less = whole.key_index["LESS"][1]
@@ -394,7 +395,7 @@ def test_our_own_archive_comes_back_as_it_went() -> None:
     assert (same.deeds, same.conflicts) == ((), ())
 
 
-def test_files_that_people_packed_again_are_read() -> None:
+def test_repacked_archive_is_read() -> None:
     files: dict[str, str | bytes] = {"__MACOSX/iam-assets/._users.json": b"\0\xff"}
     for name, value in identities().items():
         text = json.dumps(value, indent=2).replace("\n", "\r\n")
@@ -403,23 +404,23 @@ def test_files_that_people_packed_again_are_read() -> None:
 
 
 @pytest.mark.parametrize(
-    ("archive", "said"),
+    ("archive", "expected"),
     [
-        (iam_archive()[:-40], "no whole zip archive"),
-        (b"users", "no whole zip archive"),
-        (packed({"photos/versioning.xml": "<a/>"}), "settings of buckets"),
-        (packed({"notes.txt": "hello"}), "no export of identities"),
+        (iam_archive()[:-40], "not a complete zip"),
+        (b"users", "not a complete zip"),
+        (packed({"photos/versioning.xml": "<a/>"}), "bucket settings"),
+        (packed({"notes.txt": "hello"}), "not an IAM export"),
         (packed({"a/users.json": "{}", "b/users.json": "{}"}), "in two folders"),
         (iam_archive({"users": ["carla"]}), "iam-assets/users.json"),
         (iam_archive({"users": {"carla": {"status": "asleep"}}}), "asleep"),
     ],
 )
-def test_an_archive_that_is_none_is_refused_by_what_is_wrong(archive: bytes, said: str) -> None:
-    with pytest.raises(InvalidArchive, match=said):
+def test_invalid_archive_is_refused_with_the_reason(archive: bytes, expected: str) -> None:
+    with pytest.raises(InvalidArchive, match=expected):
         minio_archive.read(archive)
 
 
-def test_a_small_archive_that_is_large_inside_is_refused_while_it_is_read(
+def test_unpacked_size_is_limited(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "ARCHIVE_UNPACKED_BYTES", limits.MIB)
@@ -429,23 +430,23 @@ def test_a_small_archive_that_is_large_inside_is_refused_while_it_is_read(
         minio_archive.read(bomb)
 
 
-def test_files_of_another_version_are_named() -> None:
+def test_unknown_and_missing_files_are_reported() -> None:
     found = identities() | {"robots": {}}
     del found["svcaccts"]
-    _, strange = minio_archive.read(iam_archive(found))
-    assert [line.partition(",")[0] for line in strange] == [
+    _, unexpected = minio_archive.read(iam_archive(found))
+    assert [line.split()[0] for line in unexpected] == [
         "iam-assets/robots.json",
         "svcaccts.json",
     ]
 
 
 @pytest.fixture(autouse=True)
-def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A loaded machine is no cluster that cannot answer."""
+def long_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Prevents timeouts on a busy machine."""
     monkeypatch.setattr(limits, "CONSOLE_IDENTITY_TIMEOUT_S", 60.0)
 
 
-# ---- the door ------------------------------------------------------------------------------------------
+# ---- admin API -----------------------------------------------------------------------------------
 async def sent(
     console: Console, archive: bytes, who: tuple[str, str] | None = None, **query: str
 ) -> httpx.Response:
@@ -460,7 +461,7 @@ async def sent(
     )
 
 
-async def test_an_import_is_one_change_or_none() -> None:
+async def test_import_is_atomic() -> None:
     console = Console()
     dry = await sent(console, iam_archive(), dry_run="true")
     assert dry.status_code == 200 and "user carla" in dry.json()["done"]
@@ -475,14 +476,14 @@ async def test_an_import_is_one_change_or_none() -> None:
     assert (await sent(console, iam_archive(lossy), partial="true")).json()["done"] == dry.json()[
         "done"
     ]
-    # Now they are people here.
+    # The imported users can now authenticate.
     own = await console.signed("GET", "/admin/v1/users", access_key="carla", secret="carla-secret")
     assert own.json()["code"] == "AccessDenied"
     assert (await sent(console, iam_archive(), ("carla", "carla-secret"))).status_code == 403
     assert (await sent(console, iam_archive())).json()["done"] == []
 
 
-async def test_who_may_import_may_do_each_part_of_it() -> None:
+async def test_import_needs_permission_for_each_step() -> None:
     console = Console()
     assert (await sent(console, iam_archive())).status_code == 200
     rights = {
@@ -505,7 +506,7 @@ async def test_who_may_import_may_do_each_part_of_it() -> None:
     assert refused.status_code == 403 and "iam:AttachGroupPolicy" in refused.json()["message"]
 
 
-async def test_a_key_ends_when_it_said() -> None:
+async def test_imported_key_expires() -> None:
     console = Console()
     archive = identities()
     archive["svcaccts"]["BRIEF"] = key("carla", "BRIEF", expiration="2001-01-01T00:00:00Z")

@@ -1,4 +1,4 @@
-"""Identities on several nodes: who gets in, what is refused and how, and what a fault changes."""
+"""Tests the identity service on several nodes: authentication, changes and behaviour under faults."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from node.identity.directory_encryption import DOCUMENT, Keks
 from node.identity.replica import IdentityUnreadable
 from node.identity.service import Caller
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.identity_world import KEKS, ROOT_PASSWORD, ROOT_USER, World
+from tests.unit.identity_cluster import KEKS, ROOT_PASSWORD, ROOT_USER, IdentityCluster
 
 ARN = "arn:aws:s3:::bucket/key"
 READ_ONLY = json.dumps(
@@ -28,14 +28,14 @@ READ_ONLY = json.dumps(
 )
 
 
-def _in_world(story: Callable[[World], Awaitable[None]], nodes: int = 4) -> None:
+def run_scenario(scenario: Callable[[IdentityCluster], Awaitable[None]], nodes: int = 4) -> None:
     async def main() -> None:
-        await story(World(nodes))
+        await scenario(IdentityCluster(nodes))
 
     run_virtual(main())
 
 
-async def _caller(world: World, key: tuple[str, str], number: int = 1) -> Caller:
+async def _caller(world: IdentityCluster, key: tuple[str, str], number: int = 1) -> Caller:
     parts = world.request(*key)
     found = await world.identity(number).authenticate(parts, deadline=world.by(5))
     return found.caller
@@ -48,8 +48,8 @@ async def _code(attempt: Awaitable[object]) -> str:
 
 
 # ---- the root -------------------------------------------------------------------------------------
-def test_root_needs_nobody() -> None:
-    async def story(world: World) -> None:
+def test_root_authenticates_without_the_store() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         world.store.reachable = False
         caller = await _caller(world, (ROOT_USER, ROOT_PASSWORD))
         assert caller.is_root and caller.name == ROOT_USER and not caller.anonymous
@@ -59,46 +59,46 @@ def test_root_needs_nobody() -> None:
         assert await _code(attempt) == "SignatureDoesNotMatch"
         assert world.store.reads == 0
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_log_in_by_secret() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         identity = world.identity()
         caller = await identity.log_in(ROOT_USER, ROOT_PASSWORD, deadline=world.by(1))
         assert caller.is_root
         wrong = identity.log_in(ROOT_USER, "röot", deadline=world.by(1))
         assert await _code(wrong) == "SignatureDoesNotMatch"
-        unknown = identity.log_in("nobody", ROOT_PASSWORD, deadline=world.by(1))
+        unknown = identity.log_in("unknown", ROOT_PASSWORD, deadline=world.by(1))
         assert await _code(unknown) == "InvalidAccessKeyId"
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 # ---- users ------------------------------------------------------------------------------------------
 def test_a_user_made_on_one_node_works_on_all() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
         for number in (1, 2, 3, 4):
             caller = await _caller(world, key, number)
             assert (caller.name, caller.is_root) == ("ann", False)
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_the_stored_directory_holds_no_secret_in_the_clear() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         access_key, secret = await world.new_key("ann")
         stored = world.store.documents[DOCUMENT].data
         for text in (access_key, secret, "ann", ROOT_PASSWORD):
             assert text.encode() not in stored
         assert secret not in repr(world.node(1).replica.known)
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_unknown_wrong_and_denied_are_told_apart() -> None:
-    async def story(world: World) -> None:
+def test_unknown_key_wrong_secret_and_denial_have_distinct_codes() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         access_key, secret = await world.new_key("ann")
         identity = world.identity(2)
 
@@ -110,18 +110,18 @@ def test_unknown_wrong_and_denied_are_told_apart() -> None:
         caller = await _caller(world, (access_key, secret), 2)
         with pytest.raises(AuthError, match="AccessDenied"):
             identity.authorize(caller, "s3:GetObject", ARN, {})
-        nobody = await identity.authenticate(
+        unsigned = await identity.authenticate(
             RequestParts("GET", b"/bucket/key", b"", [(b"host", b"h")]), deadline=world.by(1)
         )
-        assert nobody.caller.anonymous and nobody.verification is None
+        assert unsigned.caller.anonymous and unsigned.verification is None
         with pytest.raises(AuthError, match="AccessDenied"):
-            identity.authorize(nobody.caller, "s3:GetObject", ARN, {})
+            identity.authorize(unsigned.caller, "s3:GetObject", ARN, {})
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_a_session_token_is_refused_rather_than_ignored() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         parts = world.request(ROOT_USER, ROOT_PASSWORD)
         headers = [*parts.headers, (b"x-amz-security-token", b"t")]
         attempt = world.identity().authenticate(
@@ -130,11 +130,11 @@ def test_a_session_token_is_refused_rather_than_ignored() -> None:
         )
         assert await _code(attempt) == "InvalidToken"
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_policies_grant_on_every_node_and_are_taken_back() -> None:
-    async def story(world: World) -> None:
+def test_attach_and_detach_take_effect_on_every_node() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
         await world.identity(1).changes.put_policy("reads", READ_ONLY, deadline=world.by(5))
         await world.identity(3).changes.attach("reads", "ann", deadline=world.by(5))
@@ -145,11 +145,11 @@ def test_policies_grant_on_every_node_and_are_taken_back() -> None:
         await _caller(world, key, 2)
         assert not world.identity(2).allows(caller, "s3:GetObject", ARN, {})
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_key_switched_off_or_deleted_is_unknown_everywhere() -> None:
-    async def story(world: World) -> None:
+def test_inactive_or_deleted_key_is_rejected_on_every_node() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
         other = await world.identity(1).changes.create_access_key("ann", deadline=world.by(5))
         await world.identity(1).changes.set_access_key_status(
@@ -165,11 +165,11 @@ def test_a_key_switched_off_or_deleted_is_unknown_everywhere() -> None:
         await world.identity(1).changes.set_user_enabled("ann", False, deadline=world.by(5))
         assert await _code(_caller(world, key, 3)) == "InvalidAccessKeyId"
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_what_the_directory_refuses_is_passed_on() -> None:
-    async def story(world: World) -> None:
+def test_directory_errors_are_propagated() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         identity = world.identity()
         await identity.changes.create_user("ann", deadline=world.by(5))
         with pytest.raises(UserExists):
@@ -183,23 +183,23 @@ def test_what_the_directory_refuses_is_passed_on() -> None:
         with pytest.raises(NoSuchAccessKey):
             await identity.changes.delete_access_key("bob", key.id, deadline=world.by(5))
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_the_document_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_document_size_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "IDENTITY_DOCUMENT_BYTES", 300)
 
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         with pytest.raises(LimitExceeded):
             for number in range(20):
                 await world.identity().changes.create_user(f"user{number}", deadline=world.by(5))
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-# ---- changes that meet -----------------------------------------------------------------------------
-def test_changes_at_the_same_time_are_all_kept() -> None:
-    async def story(world: World) -> None:
+# ---- concurrent changes --------------------------------------------------------------------------
+def test_concurrent_changes_are_all_kept() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         async def add(number: int, name: str) -> None:
             await world.identity(number).changes.create_user(name, deadline=world.by(9))
 
@@ -208,11 +208,11 @@ def test_changes_at_the_same_time_are_all_kept() -> None:
         directory = await world.identity(3).directory(deadline=world.by(5))
         assert sorted(user.name for user in directory.users) == names
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_many_changes_on_all_nodes_at_once_all_succeed() -> None:
-    async def story(world: World) -> None:
+def test_many_concurrent_changes_on_all_nodes_succeed() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         names = [f"user{number}" for number in range(40)]
         changes = [world.identity(1 + i % 4).changes for i in range(len(names))]
         until = world.by(10)
@@ -222,11 +222,11 @@ def test_many_changes_on_all_nodes_at_once_all_succeed() -> None:
         directory = await world.identity(3).directory(deadline=world.by(5))
         assert {user.name for user in directory.users} == set(names)
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_directory_that_never_stands_still_is_unavailable() -> None:
-    async def story(world: World) -> None:
+def test_endless_write_conflicts_end_as_unavailable() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         await world.identity(1).changes.create_user("ann", deadline=world.by(5))
         store = world.store
         found = store.documents[DOCUMENT]
@@ -239,46 +239,46 @@ def test_a_directory_that_never_stands_still_is_unavailable() -> None:
         with pytest.raises(Unavailable):
             await world.identity(1).changes.create_user("bob", deadline=world.by(9))
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_a_change_is_acknowledged_by_a_majority_of_nodes() -> None:
-    async def story(world: World) -> None:
-        world.deaf = {world.names[3]}
+    async def scenario(world: IdentityCluster) -> None:
+        world.unnotified = {world.names[3]}
         await world.identity(1).changes.create_user("ann", deadline=world.by(5))
         assert world.node(3).replica.known is not None and world.node(4).replica.known is None
-        world.deaf = set(world.names[2:])
+        world.unnotified = set(world.names[2:])
         with pytest.raises(OutcomeUnknown, match="2 nodes"):
             await world.identity(1).changes.create_user("bob", deadline=world.by(5))
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_a_single_node_needs_no_others() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
         assert (await _caller(world, key)).name == "ann"
 
-    _in_world(story, nodes=1)
+    run_scenario(scenario, nodes=1)
 
 
 # ---- nodes that lag --------------------------------------------------------------------------------
 def test_a_node_that_missed_a_change_reads_before_it_authorises() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
         await _caller(world, key, 4)
-        world.deaf = {world.names[3]}
+        world.unnotified = {world.names[3]}
         await world.identity(1).changes.set_user_enabled("ann", False, deadline=world.by(5))
         assert await _code(_caller(world, key, 4)) == "InvalidAccessKeyId"
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_a_lagging_node_that_cannot_read_is_unavailable_and_never_denies() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
         await _caller(world, key, 4)
-        world.deaf = {world.names[3]}
+        world.unnotified = {world.names[3]}
         await world.identity(1).changes.create_user("bob", deadline=world.by(5))
         world.store.reachable = False
         with pytest.raises(QuorumLost):
@@ -291,11 +291,11 @@ def test_a_lagging_node_that_cannot_read_is_unavailable_and_never_denies() -> No
         assert (await _caller(world, key, 4)).name == "ann"
         assert world.identity(4).lag_s == 0
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_without_quorum_known_identities_go_on_and_unknown_ones_are_503() -> None:
-    async def story(world: World) -> None:
+def test_without_quorum_known_keys_work_and_unknown_ones_get_503() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
         await _caller(world, key, 2)
         world.store.reachable = False
@@ -306,25 +306,25 @@ def test_without_quorum_known_identities_go_on_and_unknown_ones_are_503() -> Non
         with pytest.raises(QuorumLost):
             await restarted.identity.authenticate(world.request(*key), deadline=world.by(5))
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_no_wait_is_longer_than_the_callers_deadline() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         world.store.hanging = True
         begun = world.clock.monotonic()
         with pytest.raises(DeadlineExceeded):
-            await world.identity().credential("HFSOMEBODY", deadline=world.by(0.8))
+            await world.identity().credential("HFUNKNOWN", deadline=world.by(0.8))
         assert world.clock.monotonic() - begun == pytest.approx(0.8, abs=0.01)
         with pytest.raises(Unavailable):
             await world.identity().changes.create_user("ann", deadline=world.by(60))
-        assert world.clock.monotonic() - begun <= 12  # ten seconds in all, whoever asks
+        assert world.clock.monotonic() - begun <= 12  # ten seconds in total, whatever the deadline
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_unknown_keys_cause_no_storm_of_reads() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         await world.new_key("ann")
         before, begun = world.store.reads, world.clock.monotonic()
 
@@ -338,27 +338,27 @@ def test_unknown_keys_cause_no_storm_of_reads() -> None:
         took_s = world.clock.monotonic() - begun
         assert world.store.reads - before <= took_s / limits.IDENTITY_READ_MIN_INTERVAL_S + 2
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_key_made_elsewhere_a_moment_ago_is_known_at_once() -> None:
-    async def story(world: World) -> None:
+def test_key_just_created_on_another_node_works_immediately() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         await world.identity(2).directory(deadline=world.by(5))
-        world.deaf = {world.names[1]}
+        world.unnotified = {world.names[1]}
         key = await world.new_key("ann")
         world.node(1).published = world.node(3).published = world.node(4).published = 0
         assert (await _caller(world, key, 2)).name == "ann"
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 # ---- the refresh -----------------------------------------------------------------------------------
-def test_the_refresh_learns_what_nobody_told() -> None:
-    async def story(world: World) -> None:
+def test_refresh_picks_up_unannounced_changes() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         node = world.node(4)
         node.identity.start()
         await asyncio.sleep(1)
-        world.dark = {world.names[3]}
+        world.offline = {world.names[3]}
         await world.identity(1).changes.create_user("ann", deadline=world.by(5))
         await asyncio.sleep(2 * limits.IDENTITY_REFRESH_INTERVAL_S)
         known = node.replica.known
@@ -367,19 +367,19 @@ def test_the_refresh_learns_what_nobody_told() -> None:
         assert node.seen.timeouts == 0 and len(node.seen.reads_s) >= 2
         await node.identity.close()
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 @pytest.mark.parametrize("fault", ["hanging", "unreachable"])
-def test_each_due_read_that_is_not_answered_counts_as_a_timeout(fault: str) -> None:
-    async def story(world: World) -> None:
+def test_each_failed_refresh_counts_as_a_timeout(fault: str) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         node = world.node(1)
         node.identity.start()
         await asyncio.sleep(3)
         world.store.hanging = fault == "hanging"
         world.store.reachable = fault != "unreachable"
         await asyncio.sleep(300)
-        assert node.seen.timeouts / 300 > 0.5  # what the alert asks for
+        assert node.seen.timeouts / 300 > 0.5  # the alert's threshold
         assert max(node.seen.reads_s) <= 10.01
         world.store.hanging, world.store.reachable = False, True
         await asyncio.sleep(15)
@@ -388,15 +388,15 @@ def test_each_due_read_that_is_not_answered_counts_as_a_timeout(fault: str) -> N
         assert node.seen.timeouts == before
         await node.identity.close()
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-# ---- secrets that change ---------------------------------------------------------------------------
+# ---- secret rotation -----------------------------------------------------------------------------
 NEW = b"n" * 32
 
 
-def test_a_changed_secret_is_taken_over_without_losing_anybody() -> None:
-    async def story(world: World) -> None:
+def test_cluster_secret_rotation_keeps_all_users() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
         old_node = world.node(1)
         await _caller(world, key, 1)
@@ -411,13 +411,13 @@ def test_a_changed_secret_is_taken_over_without_losing_anybody() -> None:
             found = await node.identity.authenticate(parts, deadline=world.by(5))
             assert found.caller.name == "ann"
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_directory_that_cannot_be_wrapped_anew_is_refreshed_all_the_same(
+def test_refresh_continues_if_rewrapping_fails(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         await world.identity(2).changes.create_user("ann", deadline=world.by(5))
         bound = limits.IDENTITY_DOCUMENT_BYTES
         full = len(world.store.documents[DOCUMENT].data)
@@ -426,18 +426,18 @@ def test_a_directory_that_cannot_be_wrapped_anew_is_refreshed_all_the_same(
         node.identity.start()
         await asyncio.sleep(5.0)
         monkeypatch.setattr(limits, "IDENTITY_DOCUMENT_BYTES", bound)
-        world.deaf = {node.name}
+        world.unnotified = {node.name}
         await world.identity(2).changes.create_user("bob", deadline=world.by(5))
         await asyncio.sleep(5.0)
         assert node.replica.known is not None
         assert "bob" in node.replica.known.directory.user_index
         await node.identity.close()
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_the_root_password_opens_what_was_written_before_there_was_a_secret() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
 
         async def first() -> bytes:
@@ -450,18 +450,18 @@ def test_the_root_password_opens_what_was_written_before_there_was_a_secret() ->
         later = world.restart(world.names[2], Keks(own=(NEW,)))
         found = await later.identity.authenticate(world.request(*key), deadline=world.by(5))
         assert found.caller.name == "ann"
-        # A node that still has the former secret, and the data key in memory, does not undo it.
+        # A node that still has the previous secret, and the data key in memory, must not undo the rewrapping.
         world.node(1).identity.start()
         written = world.store.documents[DOCUMENT].version
         await asyncio.sleep(10)
         await world.node(1).identity.close()
         assert world.store.documents[DOCUMENT].version == written
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_wrong_secret_is_503_and_says_what_to_do() -> None:
-    async def story(world: World) -> None:
+def test_wrong_cluster_secret_is_503_with_a_remedy() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
         wrong = world.restart(world.names[1], Keks(own=(b"w" * 32,)))
         with pytest.raises(IdentityUnreadable, match="HOLDFAST_CLUSTER_SECRET"):
@@ -472,15 +472,15 @@ def test_a_wrong_secret_is_503_and_says_what_to_do() -> None:
         parts = world.request(ROOT_USER, ROOT_PASSWORD)
         assert (await wrong.identity.authenticate(parts, deadline=world.by(5))).caller.is_root
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_session_keys_are_the_same_on_every_node_and_differ_by_purpose() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         first, other = world.identity(1), world.identity(2)
         assert first.session_keys("console") == other.session_keys("console")
         assert first.session_keys("console") != first.session_keys("other")
         rotating = world.restart(world.names[2], Keks(own=(NEW, *KEKS.own))).identity
         assert first.session_keys("console")[0] in rotating.session_keys("console")
 
-    _in_world(story)
+    run_scenario(scenario)

@@ -1,4 +1,4 @@
-"""Temporary credentials on several nodes: no node keeps them, and every node takes them."""
+"""Tests temporary credentials, which no node stores and every node accepts."""
 
 from __future__ import annotations
 
@@ -19,19 +19,19 @@ from node.errors import Unavailable
 from node.identity.callers import Caller
 from node.identity.directory_encryption import Keks
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.identity_world import KEKS, REGION, ROOT_PASSWORD, ROOT_USER, World
+from tests.unit.identity_cluster import KEKS, REGION, ROOT_PASSWORD, ROOT_USER, IdentityCluster
 
 TRUST = json.dumps({"Statement": {"Effect": "Allow", "Principal": "*", "Action": "sts:AssumeRole"}})
 
 
-def in_world(story: Callable[[World], Awaitable[None]]) -> None:
+def run_scenario(scenario: Callable[[IdentityCluster], Awaitable[None]]) -> None:
     async def main() -> None:
-        await story(World())
+        await scenario(IdentityCluster())
 
     run_virtual(main())
 
 
-def request(world: World, given: tuple[Session, str]) -> RequestParts:
+def request(world: IdentityCluster, given: tuple[Session, str]) -> RequestParts:
     session, token = given
     headers = {"host": "127.0.0.1:9000"}
     headers |= sign_headers(
@@ -42,7 +42,7 @@ def request(world: World, given: tuple[Session, str]) -> RequestParts:
     return RequestParts("GET", b"/bucket/key", b"", pairs)
 
 
-async def caller_of(world: World, given: tuple[Session, str], number: int) -> Caller:
+async def caller_of(world: IdentityCluster, given: tuple[Session, str], number: int) -> Caller:
     found = await world.identity(number).authenticate(request(world, given), deadline=world.by(5))
     return found.caller
 
@@ -53,7 +53,9 @@ async def code_of(attempt: Awaitable[object]) -> str:
     return caught.value.code
 
 
-async def session_of(world: World, key: tuple[str, str], number: int = 1) -> tuple[Session, str]:
+async def session_of(
+    world: IdentityCluster, key: tuple[str, str], number: int = 1
+) -> tuple[Session, str]:
     identity = world.identity(number)
     parts = world.request(*key)
     caller = (await identity.authenticate(parts, deadline=world.by(5))).caller
@@ -61,23 +63,23 @@ async def session_of(world: World, key: tuple[str, str], number: int = 1) -> tup
 
 
 def test_a_session_works_on_every_node_after_restarts_and_without_a_quorum() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         given = await session_of(world, await world.new_key("ann"))
         for number in (1, 2, 3, 4):
             assert (await caller_of(world, given, number)).name == "ann"
         await asyncio.sleep(limits.IDENTITY_REFRESH_INTERVAL_S * 2)
-        for name in world.names:  # the power of all of them
+        for name in world.names:  # power-cycle every node
             await world.nodes[name].identity.close()
             world.restart(name).identity.start()
         world.store.reachable = False
         await asyncio.sleep(limits.IDENTITY_STARTUP_QUORUM_TIMEOUT_S + 1)
         assert (await caller_of(world, given, 3)).name == "ann"
 
-    in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_session_ends_with_its_time_its_key_and_the_roots_password() -> None:
-    async def story(world: World) -> None:
+def test_session_ends_on_expiry_key_deactivation_or_root_password_change() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
         given = await session_of(world, key)
         root = await session_of(world, (ROOT_USER, ROOT_PASSWORD))
@@ -93,12 +95,12 @@ def test_a_session_ends_with_its_time_its_key_and_the_roots_password() -> None:
         await asyncio.sleep(3600)
         assert await code_of(caller_of(world, root, 2)) == "ExpiredToken"
 
-    in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_role_made_a_moment_ago_is_known_where_its_session_comes() -> None:
-    async def story(world: World) -> None:
-        world.deaf = {world.names[3]}
+def test_session_of_a_new_role_works_on_a_lagging_node() -> None:
+    async def scenario(world: IdentityCluster) -> None:
+        world.unnotified = {world.names[3]}
         await world.identity(4).directory(deadline=world.by(5))
         role = Role(name="writer", trust=TRUST, created_s=world.clock.now())
         await world.identity(1).changes.change_within(
@@ -108,11 +110,11 @@ def test_a_role_made_a_moment_ago_is_known_where_its_session_comes() -> None:
         caller = await caller_of(world, given, 4)
         assert (caller.name, caller.owner, caller.speaks_for_owner) == ("writer/job", "root", False)
 
-    in_world(story)
+    run_scenario(scenario)
 
 
-def test_sessions_outlive_a_change_of_the_cluster_secret_while_the_former_is_given() -> None:
-    async def story(world: World) -> None:
+def test_sessions_survive_secret_rotation_while_the_previous_secret_is_set() -> None:
+    async def scenario(world: IdentityCluster) -> None:
         given = await session_of(world, (ROOT_USER, ROOT_PASSWORD))
         new = b"n" * 32
         world.restart(world.names[1], Keks(own=(new, *KEKS.own)))
@@ -120,27 +122,27 @@ def test_sessions_outlive_a_change_of_the_cluster_secret_while_the_former_is_giv
         world.restart(world.names[2], Keks(own=(new,)))
         assert await code_of(caller_of(world, given, 3)) == "InvalidToken"
 
-    in_world(story)
+    run_scenario(scenario)
 
 
 def test_nothing_is_stored_that_a_node_could_not_read() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         world.old = [world.names[2]]
-        await world.new_key("ann")  # the older format can say that
+        await world.new_key("ann")  # the older format can store this
         with pytest.raises(NodesTooOld, match="node3:9002"):
             await world.identity().changes.create_account("research", deadline=world.by(5))
         world.old = []
         await world.identity().changes.create_account("research", deadline=world.by(5))
-        world.old = [world.names[2]]  # too late to stop, and no reason to refuse more
+        world.old = [world.names[2]]  # the newer format is already in use
         await world.identity().changes.create_account("sales", deadline=world.by(5))
 
-    in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_code_is_taken_once_in_the_whole_cluster() -> None:
-    """By one of the nodes that are asked at once; guessing ends soon, and an outage counts as no guess."""
+def test_mfa_code_is_accepted_once_per_cluster() -> None:
+    """Only one of several concurrent attempts succeeds. Failed attempts are limited, and outages do not count."""
 
-    async def story(world: World) -> None:
+    async def scenario(world: IdentityCluster) -> None:
         await world.new_key("ann")
         secret, at_s = b"s" * mfa.SECRET_BYTES, world.clock.now()
 
@@ -175,4 +177,4 @@ def test_a_code_is_taken_once_in_the_whole_cluster() -> None:
         assert await prove(1, code(3)) is WrongCode, "though it is the right one"
         assert isinstance(await prove(2, code(3)), float)
 
-    in_world(story)
+    run_scenario(scenario)

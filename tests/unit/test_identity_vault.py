@@ -1,4 +1,4 @@
-"""The sealed document: who opens it, and what is refused."""
+"""Tests the encryption of the stored identity directory."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from iam.errors import CorruptDirectory, SealBroken, WrongSecret
 from iam.model import Directory
 from node.identity.directory_encryption import DirectoryCipher, Keks, derive_keks
 from tests.fakes.virtual_time import SeededRng
-from tests.unit.identity_world import CLUSTER_ID
+from tests.unit.identity_cluster import CLUSTER_ID
 
 OLD, NEW, OTHER = b"o" * 32, b"n" * 32, b"x" * 32
 DATA_KEY = b"d" * 32
@@ -38,7 +38,7 @@ async def test_opens_by_any_of_its_secrets() -> None:
         assert not reader.open(both, None).rewrap
 
 
-def test_the_remembered_data_key_opens_but_never_wraps_anew() -> None:
+def test_cached_data_key_opens_but_never_triggers_rewrapping() -> None:
     sealed = _vault(OLD).seal(DIRECTORY, DATA_KEY)
     with pytest.raises(WrongSecret):
         _vault(NEW).open(sealed, None)

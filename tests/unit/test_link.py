@@ -1,4 +1,4 @@
-"""A link's life over a wire in the hand, in virtual time: dialling, pausing, hurrying, overflowing."""
+"""Tests a peer link over a fake wire on virtual time: dialling, backoff, redialling and queue overflow."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from node.rpc.auth import ClusterKeys, IncarnationTable
 from node.rpc.link import Identity, Link, LinkState
 from node.rpc.methods import Lane, Method
 from tests.fakes.virtual_time import LoopClock, run_virtual
-from tests.unit.guard_world import StillRng
+from tests.unit.guard_harness import NoJitterRng
 
 CLOCK = LoopClock()
 
 
-class HandStream:
-    """Takes what is sent, answers nothing; breaks when told, or when aborted."""
+class FakeStream:
+    """Records sent messages and never responds. Fails once it is aborted."""
 
     def __init__(self) -> None:
         self.sent: list[bytes] = []
@@ -41,22 +41,22 @@ class HandStream:
             self.broken.set_result(None)
 
 
-class HandWire:
-    """Notes when it was dialled. `refuses`: connections break at once, as with a closed port."""
+class FakeWire:
+    """Records when it is dialled. If `refuses` is set, connections fail immediately, as with a closed port."""
 
     def __init__(self, *, refuses: bool) -> None:
         self.refuses = refuses
         self.dialled: list[float] = []
-        self.streams: list[HandStream] = []
+        self.streams: list[FakeStream] = []
         self.closed = 0
         self._began = CLOCK.monotonic()
 
-    def dial(self, peer: str, lane: str) -> HandWire:
+    def dial(self, peer: str, lane: str) -> FakeWire:
         self.dialled.append(round(CLOCK.monotonic() - self._began, 3))
         return self
 
-    def open(self, kind: str) -> HandStream:
-        stream = HandStream()
+    def open(self, kind: str) -> FakeStream:
+        stream = FakeStream()
         self.streams.append(stream)
         if self.refuses:
             stream.abort()
@@ -66,7 +66,7 @@ class HandWire:
         self.closed += 1
 
 
-def make_link(wire: HandWire, lost: list[str] | None = None) -> Link:
+def make_link(wire: FakeWire, lost: list[str] | None = None) -> Link:
     def on_lost(_link: Link, error: HoldfastError) -> None:
         if lost is not None:
             lost.append(str(error))
@@ -78,32 +78,32 @@ def make_link(wire: HandWire, lost: list[str] | None = None) -> Link:
         wire=wire,
         roster=IncarnationTable(),
         clock=CLOCK,
-        rng=StillRng(),
+        rng=NoJitterRng(),
         on_ready=lambda _link: None,
         on_lost=on_lost,
         on_life=lambda _peer: None,
     )
 
 
-def test_pauses_between_attempts_grow_to_a_second() -> None:
-    async def story() -> None:
-        wire = HandWire(refuses=True)
+def test_reconnect_backoff_grows_to_a_second() -> None:
+    async def scenario() -> None:
+        wire = FakeWire(refuses=True)
         lost: list[str] = []
         link = make_link(wire, lost)
         link.start()
         await asyncio.sleep(5.0)
         gaps = [round(b - a, 3) for a, b in zip(wire.dialled, wire.dialled[1:], strict=False)]
-        # StillRng takes the short end of the jitter: four fifths of 0.1, 0.2, 0.4, 0.8, 1, 1 ...
+        # Without jitter, each delay is at its minimum: four fifths of 0.1, 0.2, 0.4, 0.8, 1, 1 ...
         assert gaps[:6] == [0.08, 0.16, 0.32, 0.64, 0.8, 0.8]
         assert len(lost) == len(wire.dialled) == wire.closed
         await link.stop()
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_a_call_in_a_pause_fails_at_once_and_a_kick_ends_the_pause() -> None:
-    async def story() -> None:
-        wire = HandWire(refuses=True)
+def test_call_fails_fast_during_backoff_and_a_kick_reconnects() -> None:
+    async def scenario() -> None:
+        wire = FakeWire(refuses=True)
         link = make_link(wire)
         link.start()
         await asyncio.sleep(3.0)
@@ -118,19 +118,19 @@ def test_a_call_in_a_pause_fails_at_once_and_a_kick_ends_the_pause() -> None:
         assert len(wire.dialled) == attempts + 1 and CLOCK.monotonic() == began
         await link.stop()
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_an_attempt_that_gets_no_answer_is_bounded_and_what_waited_fails_with_it() -> None:
-    async def story() -> None:
-        wire = HandWire(refuses=False)
+def test_handshake_timeout_fails_waiting_calls() -> None:
+    async def scenario() -> None:
+        wire = FakeWire(refuses=False)
         lost: list[str] = []
         link = make_link(wire, lost)
         link.start()
         began = CLOCK.monotonic()
         call = link.submit(Method.DRIVE_OPS, b"", began + 60, "")
         ready = link.ready()
-        with pytest.raises(TargetFailed, match="no answer to the handshake"):
+        with pytest.raises(TargetFailed, match="handshake timed out"):
             await call
         assert CLOCK.monotonic() - began == pytest.approx(2.0)
         with pytest.raises(TargetFailed):
@@ -138,12 +138,12 @@ def test_an_attempt_that_gets_no_answer_is_bounded_and_what_waited_fails_with_it
         assert "handshake" in lost[0]
         await link.stop()
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_a_return_replaces_an_attempt_that_was_begun_in_the_dark() -> None:
-    async def story() -> None:
-        wire = HandWire(refuses=False)
+def test_redial_replaces_a_pending_attempt() -> None:
+    async def scenario() -> None:
+        wire = FakeWire(refuses=False)
         link = make_link(wire)
         link.start()
         await asyncio.sleep(0.5)
@@ -154,14 +154,14 @@ def test_a_return_replaces_an_attempt_that_was_begun_in_the_dark() -> None:
         assert link.state is LinkState.DIALLING
         await link.stop()
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_calls_that_wait_for_a_dial_outlive_its_repetition() -> None:
-    """A node that has just heard its peers is ready: its first calls must not meet the redial's abort."""
+def test_waiting_calls_survive_a_redial() -> None:
+    """A node is ready once it receives heartbeats, so its first calls must not be aborted by the redial."""
 
-    async def story() -> None:
-        wire = HandWire(refuses=False)
+    async def scenario() -> None:
+        wire = FakeWire(refuses=False)
         link = make_link(wire)
         link.start()
         await asyncio.sleep(0.5)
@@ -178,12 +178,12 @@ def test_calls_that_wait_for_a_dial_outlive_its_repetition() -> None:
         with pytest.raises(TargetFailed):
             await session
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_calls_beyond_the_queue_are_shed_and_those_given_up_make_room() -> None:
-    async def story() -> None:
-        wire = HandWire(refuses=False)
+def test_full_queue_sheds_calls_and_cancelled_calls_free_slots() -> None:
+    async def scenario() -> None:
+        wire = FakeWire(refuses=False)
         link = make_link(wire)
         link.start()
         deadline = CLOCK.monotonic() + 60
@@ -202,19 +202,19 @@ def test_calls_beyond_the_queue_are_shed_and_those_given_up_make_room() -> None:
         results = await asyncio.gather(*calls, kept, return_exceptions=True)
         assert all(isinstance(each, TargetFailed | asyncio.CancelledError) for each in results)
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_junk_in_place_of_a_handshake_ends_the_attempt_not_the_link() -> None:
-    class Junk(HandStream):
+def test_invalid_handshake_is_retried() -> None:
+    class Junk(FakeStream):
         async def receive(self) -> bytes | None:
             return b"\xff\xff\xff\xff"
 
-    class JunkWire(HandWire):
-        def open(self, kind: str) -> HandStream:
+    class JunkWire(FakeWire):
+        def open(self, kind: str) -> FakeStream:
             return Junk()
 
-    async def story() -> None:
+    async def scenario() -> None:
         wire = JunkWire(refuses=False)
         lost: list[str] = []
         link = make_link(wire, lost)
@@ -223,4 +223,4 @@ def test_junk_in_place_of_a_handshake_ends_the_attempt_not_the_link() -> None:
         assert len(wire.dialled) > 3 and len(lost) >= 3
         await link.stop()
 
-    run_virtual(story())
+    run_virtual(scenario())

@@ -1,3 +1,5 @@
+"""Tests the lock service and lock servers together, on virtual time."""
+
 from __future__ import annotations
 
 import asyncio
@@ -28,26 +30,28 @@ from locks.server import LockServer
 from locks.server_driver import LockServerDriver
 from locks.table import LockTable
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.locks_world import World
+from tests.unit.locks_cluster import LockCluster
 
 _W = LockMode.WRITE
 _R = LockMode.READ
 _KEY = ("object:b/k",)
 
 
-def _in_world(story: Callable[[World], Awaitable[None]], servers: int = 4, seed: int = 1) -> None:
+def run_scenario(
+    scenario: Callable[[LockCluster], Awaitable[None]], servers: int = 4, seed: int = 1
+) -> None:
     async def main() -> None:
-        world = World(servers, seed=seed)
-        await story(world)
+        world = LockCluster(servers, seed=seed)
+        await scenario(world)
         world.close()
 
     run_virtual(main())
 
 
 async def _take(
-    service: LockService, mode: LockMode = _W, patience_s: float = 5.0, wait: bool = True
+    service: LockService, mode: LockMode = _W, timeout_s: float = 5.0, wait: bool = True
 ) -> HeldLock:
-    deadline_s = service.clock.monotonic() + patience_s
+    deadline_s = service.clock.monotonic() + timeout_s
     return await service.acquire(_KEY, mode, deadline_s, wait=wait)
 
 
@@ -60,8 +64,8 @@ async def _settle() -> None:
 
 
 @pytest.mark.parametrize("servers", [1, 2, 3, 4, 5])
-def test_take_and_give_back(servers: int) -> None:
-    async def story(world: World) -> None:
+def test_acquire_and_release(servers: int) -> None:
+    async def scenario(world: LockCluster) -> None:
         service, seen = world.service("n1")
         async with await _take(service) as held:
             assert held.valid()
@@ -76,12 +80,12 @@ def test_take_and_give_back(servers: int) -> None:
         assert not service.held
         assert len(_background()) == 1, "no call is left; the refresher ends at its next turn"
 
-    _in_world(story, servers)
+    run_scenario(scenario, servers)
 
 
-def test_one_dark_server_costs_nothing_and_is_released_when_it_can_be() -> None:
-    async def story(world: World) -> None:
-        world.dark = {"n3"}
+def test_one_offline_server_adds_no_latency_and_its_release_is_retried() -> None:
+    async def scenario(world: LockCluster) -> None:
+        world.offline = {"n3"}
         service, seen = world.service("n1")
         held = await _take(service)
         assert seen.acquired_s[0] < 0.01
@@ -91,11 +95,11 @@ def test_one_dark_server_costs_nothing_and_is_released_when_it_can_be() -> None:
         releases = [m for _, s, m in world.calls if s == "n3" and isinstance(m, Release)]
         assert len(releases) == 3
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_the_next_in_line_gets_it_when_it_is_released() -> None:
-    async def story(world: World) -> None:
+def test_next_waiter_acquires_after_release() -> None:
+    async def scenario(world: LockCluster) -> None:
         first, _ = world.service("n1")
         second, seen = world.service("n2")
         held = await _take(first)
@@ -108,11 +112,11 @@ def test_the_next_in_line_gets_it_when_it_is_released() -> None:
             assert 0.5 < seen.acquired_s[0] < 0.52
         assert seen.events == ["acquired object"]
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_retries_three_times_after_100_200_and_400_ms_with_jitter() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: LockCluster) -> None:
         first, _ = world.service("n1")
         second, seen = world.service("n2")
         await _take(first)
@@ -130,16 +134,16 @@ def test_retries_three_times_after_100_200_and_400_ms_with_jitter() -> None:
         assert waited != pytest.approx([0.1, 0.2, 0.4], abs=1e-3)
         assert world.clock.monotonic() - begun_s < 0.9
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_long_line_is_served_in_its_order() -> None:
-    async def story(world: World) -> None:
+def test_waiters_are_served_in_order() -> None:
+    async def scenario(world: LockCluster) -> None:
         served: list[int] = []
 
         async def client(number: int, service: LockService) -> None:
             await asyncio.sleep(0.02 * number)
-            async with await _take(service, patience_s=10.0):
+            async with await _take(service, timeout_s=10.0):
                 served.append(number)
                 await asyncio.sleep(0.3)
 
@@ -148,11 +152,11 @@ def test_a_long_line_is_served_in_its_order() -> None:
         assert served == list(range(12))
 
     for seed in range(5):
-        _in_world(story, seed=seed)
+        run_scenario(scenario, seed=seed)
 
 
-def test_standing_in_line_is_bounded_and_ends_in_busy() -> None:
-    async def story(world: World) -> None:
+def test_waiting_times_out_as_busy() -> None:
+    async def scenario(world: LockCluster) -> None:
         first, _ = world.service("n1")
         second, seen = world.service("n2")
         held = await _take(first)
@@ -166,25 +170,25 @@ def test_standing_in_line_is_bounded_and_ends_in_busy() -> None:
         assert world.held() == {}
         assert all(d.server.table.waiters == 0 for d in world.drivers.values())
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-@pytest.mark.parametrize("patience_s", [-1.0, 0.0, 0.05, 0.5, 1.3])
-def test_nobody_waits_beyond_the_deadline(patience_s: float) -> None:
-    async def story(world: World) -> None:
-        world.dark = set(world.names)
+@pytest.mark.parametrize("timeout_s", [-1.0, 0.0, 0.05, 0.5, 1.3])
+def test_acquire_never_exceeds_its_deadline(timeout_s: float) -> None:
+    async def scenario(world: LockCluster) -> None:
+        world.offline = set(world.names)
         service, seen = world.service("n1")
         begun_s = world.clock.monotonic()
         with pytest.raises(LockTimeout):
-            await _take(service, patience_s=patience_s)
-        assert world.clock.monotonic() - begun_s <= max(0.0, patience_s) + 1e-6
+            await _take(service, timeout_s=timeout_s)
+        assert world.clock.monotonic() - begun_s <= max(0.0, timeout_s) + 1e-6
         assert seen.events[-1] == "timeout object"
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_no_quorum_of_servers_is_a_timeout_and_leaves_nothing() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: LockCluster) -> None:
         world.refusing = {"n1", "n4"}
         service, seen = world.service("n2")
         with pytest.raises(LockTimeout) as caught:
@@ -196,17 +200,17 @@ def test_no_quorum_of_servers_is_a_timeout_and_leaves_nothing() -> None:
         world.refusing = set()
         (await _take(service)).release()
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_many_want_the_same_and_all_get_it_one_at_a_time() -> None:
-    async def story(world: World) -> None:
+def test_contenders_all_acquire_one_at_a_time() -> None:
+    async def scenario(world: LockCluster) -> None:
         inside = 0
         served: list[int] = []
 
         async def client(number: int, service: LockService) -> None:
             nonlocal inside
-            async with await _take(service, patience_s=10.0) as held:
+            async with await _take(service, timeout_s=10.0) as held:
                 inside += 1
                 assert inside == 1
                 await asyncio.sleep(0.01)
@@ -222,11 +226,11 @@ def test_many_want_the_same_and_all_get_it_one_at_a_time() -> None:
         assert world.held() == {}
 
     for seed in range(5):
-        _in_world(story, seed=seed)
+        run_scenario(scenario, seed=seed)
 
 
 def test_readers_share_and_exclude_a_writer() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: LockCluster) -> None:
         first, _ = world.service("n1")
         second, _ = world.service("n2")
         async with await _take(first, _R), await _take(second, _R):
@@ -235,13 +239,13 @@ def test_readers_share_and_exclude_a_writer() -> None:
         await _settle()
         (await _take(first, _W)).release()
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 @pytest.mark.parametrize("after_s", [0.0, 0.0005, 0.0015, 0.002, 0.01, 0.4])
 @pytest.mark.parametrize("taken", [False, True])
 def test_a_cancelled_acquire_releases_what_it_got(after_s: float, taken: bool) -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: LockCluster) -> None:
         first, _ = world.service("n1")
         second, _ = world.service("n2")
         held = await _take(first) if taken else None
@@ -259,25 +263,25 @@ def test_a_cancelled_acquire_releases_what_it_got(after_s: float, taken: bool) -
         assert not second.held
         assert not _background()
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_grant_whose_answer_was_lost_is_released() -> None:
-    async def story(world: World) -> None:
-        world.mute_to = lambda server, m: isinstance(m, Acquire) and server in ("n1", "n2")
+def test_grant_with_a_lost_response_is_released() -> None:
+    async def scenario(world: LockCluster) -> None:
+        world.drops_response = lambda server, m: isinstance(m, Acquire) and server in ("n1", "n2")
         service, _ = world.service("n3")
         with pytest.raises(LockTimeout):
             await _take(service)
         await asyncio.sleep(3.0)
         assert world.held() == {}
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_who_recovered_meanwhile_hears_of_the_release() -> None:
-    """It refused the lock, then learned from its peers that it is held."""
+def test_release_is_sent_to_a_recovering_server() -> None:
+    """The server refused the lock, but may since have learned from its peers that it is held."""
 
-    async def story(world: World) -> None:
+    async def scenario(world: LockCluster) -> None:
         world.restart("n4", 2)
         service, _ = world.service("n1")
         held = await _take(service)
@@ -286,13 +290,13 @@ def test_who_recovered_meanwhile_hears_of_the_release() -> None:
         await _settle()
         assert [s for _, s, m in world.calls if isinstance(m, Release)] == ["n1", "n2", "n3", "n4"]
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_a_lost_release_is_sent_again() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: LockCluster) -> None:
         lost = {"n1", "n2"}
-        world.deaf_to = lambda server, m: isinstance(m, Release) and server in lost
+        world.drops_request = lambda server, m: isinstance(m, Release) and server in lost
         service, _ = world.service("n3")
         (await _take(service)).release()
         await asyncio.sleep(0.5)
@@ -301,11 +305,11 @@ def test_a_lost_release_is_sent_again() -> None:
         await asyncio.sleep(3.0)
         assert world.held() == {}
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_a_lock_held_long_is_refreshed_by_one_task_and_a_short_one_never() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: LockCluster) -> None:
         service, seen = world.service("n1")
         for _ in range(5):
             (await _take(service)).release()
@@ -328,17 +332,17 @@ def test_a_lock_held_long_is_refreshed_by_one_task_and_a_short_one_never() -> No
         assert world.held() == {}
         assert "lost heal" not in seen.events
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_holder_cut_off_from_the_quorum_stops_before_another_can_get_the_lock() -> None:
-    async def story(world: World) -> None:
+def test_partitioned_holder_stops_before_another_can_acquire() -> None:
+    async def scenario(world: LockCluster) -> None:
         service, seen = world.service("n1")
         other, _ = world.service("n2")
         held = await _take(service)
         await asyncio.sleep(4.0)
         cut = True
-        world.deaf_to = lambda server, m: cut and isinstance(m, Refresh) and server != "n1"
+        world.drops_request = lambda server, m: cut and isinstance(m, Refresh) and server != "n1"
         begun_s = world.clock.monotonic()
         await held.lost.wait()
         assert 7.0 < world.clock.monotonic() - begun_s < 9.0
@@ -347,16 +351,16 @@ def test_a_holder_cut_off_from_the_quorum_stops_before_another_can_get_the_lock(
             held.check()
         assert seen.events == ["acquired object", "lost object"]
         with pytest.raises(LockFailure):
-            await _take(other, wait=False, patience_s=0.01)
+            await _take(other, wait=False, timeout_s=0.01)
         held.release()
         await asyncio.sleep(1.0)
         (await _take(other)).release()
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_lock_taken_by_force_is_lost_at_the_next_refresh() -> None:
-    async def story(world: World) -> None:
+def test_force_released_lock_is_lost_at_the_next_refresh() -> None:
+    async def scenario(world: LockCluster) -> None:
         service, _ = world.service("n1")
         held = await _take(service)
         await _settle()
@@ -364,15 +368,15 @@ def test_a_lock_taken_by_force_is_lost_at_the_next_refresh() -> None:
             assert await world.call(server, ForceRelease(_KEY[0]), 1.0) == Released()
         await asyncio.wait_for(held.lost.wait(), 4.0)
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_waiters_pass_a_holder_that_is_suspected() -> None:
-    async def story(world: World) -> None:
+def test_waiters_take_over_from_a_suspect_holder() -> None:
+    async def scenario(world: LockCluster) -> None:
         dead, _ = world.service("n1")
         alive, seen = world.service("n2")
         held = await _take(dead)
-        world.dark = {"n1"}
+        world.offline = {"n1"}
         waiting = asyncio.ensure_future(_take(alive))
         await asyncio.sleep(2.0)
         assert not waiting.done()
@@ -381,13 +385,13 @@ def test_waiters_pass_a_holder_that_is_suspected() -> None:
         alive.suspect("n1", True)
         await waiting
         assert seen.acquired_s[0] < 3.5
-        assert held.valid()  # it does not know yet: the drives' base check is what keeps this safe
+        assert held.valid()  # unaware so far; the drives' base check keeps this safe
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_a_new_incarnation_frees_the_locks_of_the_old_one_and_stops_it() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: LockCluster) -> None:
         old, seen = world.service("n1", incarnation=1)
         new, _ = world.service("n1", incarnation=2)
         held = await _take(old)
@@ -398,11 +402,11 @@ def test_a_new_incarnation_frees_the_locks_of_the_old_one_and_stops_it() -> None
             await _take(old)
         assert seen.events == ["acquired object", "lost object", "timeout object"]
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_a_restarted_server_learns_from_its_peers_and_a_holder_keeps_its_lock() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: LockCluster) -> None:
         service, seen = world.service("n4")
         held = await _take(service)
         for incarnation, server in enumerate(world.names, start=2):
@@ -420,23 +424,23 @@ def test_a_restarted_server_learns_from_its_peers_and_a_holder_keeps_its_lock() 
         assert world.held() == {}
         assert seen.events == ["acquired object"]
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_a_restarted_server_without_all_peers_waits_for_a_lease() -> None:
-    async def story(world: World) -> None:
-        world.dark = {"n3"}
+    async def scenario(world: LockCluster) -> None:
+        world.offline = {"n3"}
         world.restart("n1", 2)
         begun_s = world.clock.monotonic()
         await world.drivers["n1"].recover(world, ["n2", "n3", "n4"], "n1")
         assert 9.0 <= world.clock.monotonic() - begun_s < 11.1
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_a_restarted_server_does_not_wait_for_a_dark_peer_when_the_others_have_told() -> None:
-    async def story(world: World) -> None:
-        world.dark = {"n3"}
+def test_restarted_server_skips_an_offline_peer_once_the_others_responded() -> None:
+    async def scenario(world: LockCluster) -> None:
+        world.offline = {"n3"}
         peers = ["n2", "n3", "n4"]
         table = LockTable(world.clock.monotonic(), 2, peers=peers, writes_only=True)
         driver = LockServerDriver(LockServer(table), world.clock)
@@ -446,11 +450,11 @@ def test_a_restarted_server_does_not_wait_for_a_dark_peer_when_the_others_have_t
         await recovery
         driver.close()
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_bounds_are_answered_at_once() -> None:
-    async def story(world: World) -> None:
+def test_exceeding_max_held_fails_fast() -> None:
+    async def scenario(world: LockCluster) -> None:
         service, seen = world.service("n1", LockPolicy(max_held=1, retry_delays_s=(0.01,)))
         held = await _take(service)
         with pytest.raises(LockBusy):
@@ -460,11 +464,11 @@ def test_bounds_are_answered_at_once() -> None:
         await service.aclose()
         assert not _background()
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_closing_gives_everything_back() -> None:
-    async def story(world: World) -> None:
+def test_close_releases_all_locks() -> None:
+    async def scenario(world: LockCluster) -> None:
         service, _ = world.service("n1")
         await _take(service)
         await asyncio.sleep(4.0)
@@ -472,11 +476,11 @@ def test_closing_gives_everything_back() -> None:
         assert world.held() == {}
         assert not _background()
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_calls_that_are_cancelled_before_they_start_leave_nothing_unawaited() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: LockCluster) -> None:
         service, _ = world.service("n1")
         service.release_at(service.servers, Release(_KEY, Owner("n1", 1, 1)))
         for task in _background():
@@ -484,16 +488,16 @@ def test_calls_that_are_cancelled_before_they_start_leave_nothing_unawaited() ->
         await _settle()
         assert world.calls == []
 
-    gc.collect()  # what earlier tests left is not meant
+    gc.collect()  # discard garbage from earlier tests
     with warnings.catch_warnings(record=True) as warned:
         warnings.simplefilter("always")
-        _in_world(story)
+        run_scenario(scenario)
         gc.collect()
     assert [str(each.message) for each in warned] == []
 
 
-def test_a_server_answers_who_stands_in_line_by_the_deadline_with_one_timer() -> None:
-    async def story(world: World) -> None:
+def test_server_expires_waiters_at_their_deadlines() -> None:
+    async def scenario(world: LockCluster) -> None:
         driver = world.drivers["n1"]
         assert driver.handle(Acquire(_KEY, _W, Owner("a", 1, 1), 1.0)) == Granted(9.0)
         futures = []
@@ -514,22 +518,22 @@ def test_a_server_answers_who_stands_in_line_by_the_deadline_with_one_timer() ->
             await asyncio.sleep(3600.0)
         assert not tick.called, "an empty table keeps no timer"
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
 def test_observer_names_the_class_it_was_given() -> None:
-    async def story(world: World) -> None:
+    async def scenario(world: LockCluster) -> None:
         service, seen = world.service("n1")
         deadline_s = world.clock.monotonic() + 1.0
         (await service.acquire(["config:x"], _R, deadline_s, "iam")).release()
         (await service.acquire(["config:x"], _R, deadline_s)).release()
         assert seen.events == ["acquired iam", "acquired config"]
 
-    _in_world(story)
+    run_scenario(scenario)
 
 
-def test_who_knows_that_it_is_taken_stands_in_line_at_once() -> None:
-    async def story(world: World) -> None:
+def test_known_contention_queues_immediately() -> None:
+    async def scenario(world: LockCluster) -> None:
         first, _ = world.service("n1")
         second, _ = world.service("n2")
         held = await _take(first)
@@ -541,4 +545,4 @@ def test_who_knows_that_it_is_taken_stands_in_line_at_once() -> None:
         held.release()
         (await waiting).release()
 
-    _in_world(story)
+    run_scenario(scenario)

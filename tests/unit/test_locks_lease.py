@@ -10,8 +10,8 @@ def _keeper(start_s: float = 100.0) -> LeaseKeeper:
     return LeaseKeeper(servers=4, quorum=3, start_s=start_s, clock_rate_error=0.01, margin_s=0.09)
 
 
-def test_stops_before_the_lease_can_be_over_at_any_server() -> None:
-    """9 s at a server whose clock is 1 % fast are 8.91 s here, less what the holder needs to stop."""
+def test_holder_stops_before_the_lease_expires_at_any_server() -> None:
+    """9 s on a server whose clock is 1 % fast are 8.91 s locally, minus the holder's margin."""
     keeper = _keeper()
     assert keeper.valid_until_s == pytest.approx(108.82)
     assert keeper.valid(108.8)
@@ -32,7 +32,7 @@ def test_counts_from_the_start_of_the_last_refresh_that_reached_a_quorum() -> No
     assert keeper.next_refresh(107.0) == 107.0
 
 
-def test_answers_to_different_refreshes_do_not_add_up() -> None:
+def test_responses_to_different_refreshes_do_not_add_up() -> None:
     keeper = _keeper()
     first = keeper.begin_refresh(103.0)
     second = keeper.begin_refresh(106.0)
@@ -51,7 +51,7 @@ def test_a_slow_early_refresh_does_not_shorten_a_later_one() -> None:
     assert keeper.valid_until_s == pytest.approx(114.82)
 
 
-def test_once_over_it_stays_over() -> None:
+def test_expired_lease_stays_expired() -> None:
     keeper = _keeper()
     number = keeper.begin_refresh(108.0)
     for server in "abc":
@@ -60,7 +60,7 @@ def test_once_over_it_stays_over() -> None:
     assert not keeper.valid(108.0)
 
 
-def test_lost_when_so_many_servers_say_no_that_no_quorum_is_left() -> None:
+def test_lease_is_lost_when_refusals_rule_out_a_quorum() -> None:
     keeper = _keeper()
     number = keeper.begin_refresh(103.0)
     keeper.on_answer(number, "a", False, 103.1)
@@ -69,7 +69,7 @@ def test_lost_when_so_many_servers_say_no_that_no_quorum_is_left() -> None:
     assert not keeper.valid(103.1)
 
 
-def test_answers_to_a_refresh_long_over_are_dropped() -> None:
+def test_responses_to_old_refreshes_are_dropped() -> None:
     keeper = _keeper()
     first = keeper.begin_refresh(103.0)
     for start_s in (106.0, 109.0, 112.0):
@@ -81,6 +81,6 @@ def test_answers_to_a_refresh_long_over_are_dropped() -> None:
     assert remembered(keeper) == remembered(unanswered)
 
 
-def test_relations_are_asserted() -> None:
+def test_inconsistent_intervals_are_rejected() -> None:
     with pytest.raises(AssertionError):
         LeaseKeeper(servers=4, quorum=3, start_s=0.0, lease_s=8.0, refresh_s=3.0)

@@ -52,7 +52,7 @@ def test_round_trip(message: Message) -> None:
 
 
 def test_wire_form_is_fixed() -> None:
-    """Tags and field order are what nodes of other versions speak."""
+    """Nodes of other versions depend on the tags and the field order."""
     acquire = Acquire(("object:b/k",), LockMode.WRITE, Owner("n", 3, 77), 0.75, True)
     assert msgspec.msgpack.decode(encode(acquire)) == [
         1, ["object:b/k"], 2, ["n", 3, 77], 0.75, True,
@@ -80,11 +80,11 @@ def test_older_peer_may_leave_out_fields_with_defaults() -> None:
         msgspec.msgpack.encode([2, [b"\xff"], ["n", 3, 77]]),
     ],
 )
-def test_anything_else_is_refused(data: bytes) -> None:
+def test_invalid_messages_are_refused(data: bytes) -> None:
     with pytest.raises(LockMessageError):
         decode(data)
 
 
-def test_resources_have_one_spelling_and_a_class() -> None:
+def test_resources_are_normalized_and_have_a_class() -> None:
     assert resource_set(["object:b/z", "object:b/a", "object:b/z"]) == ("object:b/a", "object:b/z")
     assert resource_class("object:b/with:colon") == "object"

@@ -19,7 +19,7 @@ def _direct(mode: LockMode = LockMode.WRITE, servers: tuple[str, ...] = _FOUR) -
     return round_
 
 
-def test_quorums_meet() -> None:
+def test_quorums_intersect() -> None:
     for servers in range(1, 17):
         assert write_quorum(servers) * 2 > servers
         assert write_quorum(servers) + read_quorum(servers) > servers
@@ -37,7 +37,7 @@ def test_is_won_as_soon_as_the_quorum_is_there() -> None:
     assert _direct(LockMode.READ).on_reply("a", _YES) is RoundState.PENDING
 
 
-def test_a_late_grant_after_the_win_is_held_and_given_back_with_the_others() -> None:
+def test_late_grant_after_the_win_is_released_with_the_others() -> None:
     round_ = _direct()
     for server in _FOUR:
         round_.on_reply(server, _YES)
@@ -46,7 +46,7 @@ def test_a_late_grant_after_the_win_is_held_and_given_back_with_the_others() -> 
     assert round_.close() == ()
 
 
-def test_who_has_not_answered_is_released_too_and_again_if_it_grants_later() -> None:
+def test_unresponsive_server_is_released_again_after_a_late_grant() -> None:
     round_ = _direct()
     for server in "abc":
         round_.on_reply(server, _YES)
@@ -78,7 +78,7 @@ def test_an_error_may_hide_a_grant() -> None:
     assert sorted(round_.take_releases()) == ["a", "b", "c", "d"]
 
 
-def test_an_answer_after_an_error_counts() -> None:
+def test_response_after_an_error_counts() -> None:
     round_ = _direct()
     round_.on_error("a")
     for server in "ab":
@@ -87,7 +87,7 @@ def test_an_answer_after_an_error_counts() -> None:
     assert round_.on_reply("d", _YES) is RoundState.WON
 
 
-def test_the_time_is_up() -> None:
+def test_timeout_loses_a_pending_round() -> None:
     round_ = _direct()
     round_.on_reply("a", _YES)
     assert round_.on_timeout() is RoundState.LOST
@@ -106,7 +106,7 @@ def test_a_server_counts_once() -> None:
     assert round_.granted == ["a"]
 
 
-def test_an_answer_of_the_wrong_kind_is_an_error() -> None:
+def test_response_of_the_wrong_type_is_an_error() -> None:
     assert _direct(servers=("a",)).on_reply("a", Released()) is RoundState.LOST
 
 
@@ -121,7 +121,7 @@ def test_an_answer_of_the_wrong_kind_is_an_error() -> None:
         ("RELEASED EXPIRED", LossCause.UNREACHABLE),
     ],
 )
-def test_the_cause_that_matters_most(reasons: str, cause: LossCause) -> None:
+def test_loss_cause_precedence(reasons: str, cause: LossCause) -> None:
     round_ = _direct()
     for server, reason in zip("ab", reasons.split(), strict=True):
         round_.on_reply(server, Refused(RefusalReason[reason]))
@@ -130,7 +130,7 @@ def test_the_cause_that_matters_most(reasons: str, cause: LossCause) -> None:
 
 
 class TestQueued:
-    def test_asks_the_gate_first_and_the_others_once_it_is_passed(self) -> None:
+    def test_gate_server_is_called_first(self) -> None:
         round_ = Round(_FOUR, LockMode.WRITE, queued=True)
         assert round_.to_ask() == ("a",)
         assert round_.to_ask() == ()
@@ -153,13 +153,13 @@ class TestQueued:
         assert other.on_reply("b", _RECOVERING) is RoundState.LOST
         assert other.to_ask() == ()
 
-    def test_a_gate_that_stays_taken_ends_the_round_and_nobody_else_is_released(self) -> None:
+    def test_held_gate_ends_the_round_without_releases(self) -> None:
         round_ = Round(_FOUR, LockMode.WRITE, queued=True)
         round_.to_ask()
         assert round_.on_reply("a", _TAKEN) is RoundState.LOST
         assert round_.close() == ()
 
-    def test_only_who_was_asked_is_released(self) -> None:
+    def test_only_called_servers_are_released(self) -> None:
         round_ = Round(_FOUR, LockMode.WRITE, queued=True)
         round_.to_ask()
         round_.on_timeout()

@@ -1,4 +1,4 @@
-"""A lock server that is slow, silent or refuses makes no storm: what a client sends stays bounded whatever it does."""
+"""Tests that slow, unresponsive or refusing lock servers cause no retry storm."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from locks.messages import (
     Request,
 )
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.locks_world import World
+from tests.unit.locks_cluster import LockCluster
 
 CLIENTS = 8
 STORM_S = 6.0
-CLIENT_PAUSE_S = 0.1  # less than any client waits that was told to slow down
-# Of one client to one server, in any second: four attempts, each with a direct and a queued round, and the next
-# request's first ones. With each of them a release, which is repeated twice where no answer comes.
+CLIENT_PAUSE_S = 0.1  # shorter than any real client's backoff after SlowDown
+# Per client, server and second: four attempts, each with a direct and a queued round, plus the start of the next
+# request. Each has a release, which is retried twice if it gets no response.
 ACQUIRES_PER_S = 16
 MESSAGES_PER_S = 4 * ACQUIRES_PER_S
 
@@ -40,7 +40,7 @@ async def slow(message: Request) -> Reply:
 
 async def silent(_message: Request) -> Reply:
     await asyncio.sleep(3600)
-    raise AssertionError("nobody waits so long")
+    raise AssertionError("the caller must time out first")
 
 
 async def broken(_message: Request) -> Reply:
@@ -59,24 +59,24 @@ BEHAVIOURS = {"slow": slow, "silent": silent, "broken": broken} | {
 }
 
 
-class Storm(World):
-    """`ill`: servers that behave as `behaviour` says."""
+class Storm(LockCluster):
+    """A cluster whose first `faulty` servers respond with `behaviour`."""
 
-    def __init__(self, ill: int, behaviour: Behaviour) -> None:
+    def __init__(self, faulty: int, behaviour: Behaviour) -> None:
         super().__init__()
-        self.ill = frozenset(self.names[:ill])
+        self.faulty = frozenset(self.names[:faulty])
         self.behaviour = behaviour
 
     async def call(self, server: str, message: Request, timeout_s: float) -> Reply:
-        if server not in self.ill:
+        if server not in self.faulty:
             return await super().call(server, message, timeout_s)
         self.calls.append((self.clock.monotonic(), server, message))
         await asyncio.sleep(self.delay_s)
         return await self.behaviour(message)
 
 
-async def ask_on_and_on(world: Storm, number: int) -> None:
-    """A client without patience: it hardly waits before it asks again."""
+async def acquire_repeatedly(world: Storm, number: int) -> None:
+    """Acquires the lock repeatedly, with almost no pause."""
     service, _ = world.service(f"client{number}")
     until = world.clock.monotonic() + STORM_S
     while (now := world.clock.monotonic()) < until:
@@ -90,7 +90,7 @@ async def ask_on_and_on(world: Storm, number: int) -> None:
 
 
 def worst_second(times: list[float]) -> int:
-    """The most that fell into one second."""
+    """Returns the largest number of events within any one second."""
     most = first = 0
     for last, at in enumerate(times):
         while times[first] <= at - 1.0:
@@ -100,11 +100,11 @@ def worst_second(times: list[float]) -> int:
 
 
 @pytest.mark.parametrize("behaviour", BEHAVIOURS)
-@pytest.mark.parametrize("ill", [1, 4])
-def test_whatever_lock_servers_do_each_client_sends_little(ill: int, behaviour: str) -> None:
-    async def story() -> None:
-        world = Storm(ill, BEHAVIOURS[behaviour])
-        await asyncio.gather(*(ask_on_and_on(world, number) for number in range(CLIENTS)))
+@pytest.mark.parametrize("faulty", [1, 4])
+def test_client_request_rate_is_limited_whatever_servers_do(faulty: int, behaviour: str) -> None:
+    async def scenario() -> None:
+        world = Storm(faulty, BEHAVIOURS[behaviour])
+        await asyncio.gather(*(acquire_repeatedly(world, number) for number in range(CLIENTS)))
         acquires: dict[tuple[str, str], list[float]] = {}
         messages: Counter[str] = Counter()
         for at, server, message in world.calls:
@@ -115,4 +115,4 @@ def test_whatever_lock_servers_do_each_client_sends_little(ill: int, behaviour: 
         assert max(messages.values()) / CLIENTS / STORM_S <= MESSAGES_PER_S
         world.close()
 
-    run_virtual(story())
+    run_virtual(scenario())

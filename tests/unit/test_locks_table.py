@@ -1,4 +1,4 @@
-"""What the transcripts do not tell: bounds, bookkeeping, and that no step looks at everything."""
+"""Tests the lock table's limits, bookkeeping and cost per step, which the transcripts do not cover."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def _ask(
 
 
 def test_a_step_does_not_touch_the_other_locks() -> None:
-    """Counted, not timed: entries looked at while one lock expires among many."""
+    """Counts the entries accessed while one lock among many expires."""
     table = _open()
     for number in range(5000):
         assert isinstance(table.acquire(_ask(number, f"object:b/{number}"), 0.0), Granted)
@@ -83,7 +83,7 @@ def test_by_name_no_page_is_short_before_the_last_one() -> None:
     table = _open()
     for number in (3, 1, 2):
         table.acquire(_ask(number, f"object:b/{number}"), 0.0)
-    # Stands in line for 0 as well, which nobody holds.
+    # This request also waits for resource 0, which is not held.
     waits = msgspec.structs.replace(_ask(4, "object:b/0", "object:b/1"), wait=True)
     assert isinstance(table.acquire(waits, 0.0), Queued)
     first = table.by_name(1.0, "", limit=2)
@@ -92,7 +92,7 @@ def test_by_name_no_page_is_short_before_the_last_one() -> None:
 
 
 def test_nothing_is_left_behind() -> None:
-    """Memory follows what is held and waited for."""
+    """Memory use is proportional to the locks held and awaited."""
     table = _open()
     for number in range(300):
         table.acquire(_ask(number, "object:b/a", "object:b/b"), 1.0)
@@ -108,7 +108,7 @@ def test_nothing_is_left_behind() -> None:
     assert remembered(claims.graph) == 0
 
 
-def test_releases_that_overtook_their_request_are_remembered_in_bounds() -> None:
+def test_memory_of_early_releases_is_limited() -> None:
     table = _open()
     empty = remembered(table)
     for number in range(12_000):
@@ -118,7 +118,7 @@ def test_releases_that_overtook_their_request_are_remembered_in_bounds() -> None
     assert remembered(table) == empty
 
 
-def test_bounds() -> None:
+def test_entry_and_waiter_limits() -> None:
     table = _open(max_entries=3, max_waiters=1)
     full = Refused(RefusalReason.FULL)
     assert isinstance(table.acquire(_ask(1, "object:b/a"), 0.0), Granted)
@@ -137,10 +137,10 @@ def test_a_mode_is_not_upgraded_past_other_readers() -> None:
     assert isinstance(table.acquire(_ask(1, "object:b/a", mode=_R), 0.0), Granted)
     assert isinstance(table.acquire(_ask(2, "object:b/a", mode=_R), 0.0), Granted)
     assert isinstance(table.acquire(_ask(1, "object:b/a", mode=_W), 0.0), Refused)
-    assert table.size == 1  # and who asked for the other mode has given up the first
+    assert table.size == 1  # requesting another mode gives up the first
 
 
-def test_locks_taken_in_from_peers_can_be_refreshed_and_released_in_their_own_portions() -> None:
+def test_recovered_locks_can_be_refreshed_and_released_individually() -> None:
     table = LockTable(0.0, 1, peers=("n2", "n3"))
     owner = _owner(7, "n4")
     entries = [LockEntry(f"object:b/{k}", _W, owner, 1.0) for k in "ab"]
@@ -154,7 +154,7 @@ def test_locks_taken_in_from_peers_can_be_refreshed_and_released_in_their_own_po
     assert table.size == 0
 
 
-def test_tables_told_before_the_server_settled_do_not_open_it() -> None:
+def test_tables_requested_too_early_do_not_end_recovery() -> None:
     table = LockTable(0.0, 1, peers=("n2", "n3"), settle_s=2.0)
     for peer in ("n2", "n3"):
         table.learn(peer, (), 2.5, asked_s=1.5)
@@ -176,7 +176,7 @@ def test_without_read_locks_two_peers_of_three_are_enough() -> None:
         assert not table.recovering
 
 
-def test_a_table_too_large_to_tell_is_not_complete() -> None:
+def test_truncated_table_is_not_complete() -> None:
     table = _open()
     for number in range(5):
         table.acquire(_ask(number, f"object:b/{number}"), 0.0)
@@ -187,7 +187,7 @@ def test_a_table_too_large_to_tell_is_not_complete() -> None:
     assert not LockTable(0.0, 1).tell(0.0).complete
 
 
-def test_a_longer_circle_is_found() -> None:
+def test_three_party_deadlock_is_detected() -> None:
     table = _open()
     for number, name in enumerate("abc"):
         table.acquire(_ask(number, f"object:b/{name}"), 0.0)
@@ -199,7 +199,7 @@ def test_a_longer_circle_is_found() -> None:
 
 
 @pytest.mark.parametrize("end", ["close", "release", "tick"])
-def test_everyone_in_line_at_a_server_is_answered_once(end: str) -> None:
+def test_every_waiter_gets_exactly_one_response(end: str) -> None:
     server = LockServer(_open())
     answers: list[object] = []
     server.handle(_ask(1, "object:b/a"), answers.append, 0.0)
@@ -209,7 +209,7 @@ def test_everyone_in_line_at_a_server_is_answered_once(end: str) -> None:
     assert answers == [
         Granted(9.0),
         Refused(RefusalReason.HELD),
-    ]  # asked again: the first is answered
+    ]  # a repeated request completes the earlier one
     if end == "close":
         server.close()
     elif end == "release":
@@ -221,7 +221,7 @@ def test_everyone_in_line_at_a_server_is_answered_once(end: str) -> None:
     assert len(answers) == 3
 
 
-def test_who_asks_again_keeps_its_place_and_gets_more_time() -> None:
+def test_repeated_request_keeps_its_position_and_extends_its_deadline() -> None:
     table = _open()
     table.acquire(_ask(1, "object:b/a"), 0.0)
     first, second = (_ask(number, "object:b/a", wait_s=1.0) for number in (2, 3))
@@ -235,8 +235,8 @@ def test_who_asks_again_keeps_its_place_and_gets_more_time() -> None:
     assert [(late.owner, type(late.reply)) for late in given] == [(first.owner, Granted)]
 
 
-def test_what_peers_told_right_after_a_restart_is_not_taken_in() -> None:
-    """Its holders give it back at the servers that they take for alive, and this one is not yet among them."""
+def test_tables_received_right_after_a_restart_are_ignored() -> None:
+    """Holders release only at servers that they consider online, and this one is not yet among them."""
     table = LockTable(0.0, 2, peers=("n2", "n3", "n4"), writes_only=True)
     held = LockEntry("object:b/a", _W, _owner(1, "n2"), 0.1)
     table.learn("n2", [held], 1.0)
@@ -245,7 +245,7 @@ def test_what_peers_told_right_after_a_restart_is_not_taken_in() -> None:
     assert table.size == 1
 
 
-def test_a_lock_that_was_given_back_during_recovery_does_not_return_with_older_news() -> None:
+def test_lock_released_during_recovery_is_not_restored() -> None:
     table = LockTable(0.0, 2, peers=("n2", "n3", "n4"), writes_only=True)
     held = LockEntry("object:b/a", _W, _owner(1, "n2"), 0.1)
     table.learn("n2", [held], 2.1)
@@ -255,16 +255,16 @@ def test_a_lock_that_was_given_back_during_recovery_does_not_return_with_older_n
     assert isinstance(table.acquire(_ask(2, held.resource), 2.5), Granted)
 
 
-def test_locks_that_are_taken_from_their_holders_are_counted() -> None:
+def test_broken_locks_are_counted() -> None:
     table = _open()
     for number, node in enumerate(("n1", "n2", "n3", "n4", "n5")):
         table.acquire(_ask(number, f"object:b/{number}", node=node), 0.0)
     table.release(Release(("object:b/0",), _owner(0, "n1")), 1.0)
     assert table.broken == 0
     table.force_release(ForceRelease("object:b/1"), 1.0)
-    table.suspected("n3", True, 1.0)  # nobody wants what it holds
+    table.suspected("n3", True, 1.0)  # its lock is not contended
     assert table.broken == 1
     assert isinstance(table.acquire(_ask(9, "object:b/2"), 1.0), Granted)
     table.node_incarnation("n4", 2, 1.0)
-    table.tick(9.5)  # n5 was not heard of for a lease
+    table.tick(9.5)  # n5's lease expires
     assert table.broken == 4

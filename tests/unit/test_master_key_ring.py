@@ -1,4 +1,4 @@
-"""The cluster's own master keys tell a damaged wrapped key from a missing master key."""
+"""Tests that `MasterKeys` distinguishes a damaged wrapped key from a missing master key."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ async def test_a_damaged_wrapped_key_is_corrupt(ring):
             await ring.unwrap("k", damaged, "")
 
 
-async def test_a_node_without_vault_says_so_and_completes_no_upload_under_its_keys(ring):
+async def test_vault_key_is_not_found_on_a_node_without_vault(ring):
     for call in (ring.unwrap, ring.renew):
         with pytest.raises(CodedError, match="no HOLDFAST_VAULT") as caught:
             await call("vault/photos", b"wrapped", "")

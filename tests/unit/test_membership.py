@@ -1,4 +1,4 @@
-"""The detector and the membership with a clock in the hand: no loop, no threads, no network."""
+"""Tests the failure detector and membership with a manual clock, without a loop, threads or network."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from node.rpc.errors import (
 )
 from node.rpc.link import Identity
 from node.rpc.wire.holdfast import peer_pb2 as pb
-from tests.unit.guard_world import Notes, StillRng
+from tests.unit.guard_harness import NoJitterRng, RecordingObserver
 
 RULES = DetectorRules()
 
@@ -41,7 +41,7 @@ def beating(
 
 
 def silence(detector: FailureDetector, since: float) -> dict[Status, float]:
-    """When each status began, in seconds of silence, judged every 100 ms."""
+    """Returns the seconds without heartbeats after which each status began, sampled every 100 ms."""
     began: dict[Status, float] = {}
     for tick in range(60):
         status = detector.verdict(since + tick * TICK_S)
@@ -49,12 +49,12 @@ def silence(detector: FailureDetector, since: float) -> dict[Status, float]:
     return began
 
 
-def test_silence_is_suspect_within_two_seconds_and_death_within_three() -> None:
+def test_unresponsive_peer_is_suspect_within_two_seconds_and_offline_within_three() -> None:
     detector, last = beating(30.0)
     assert silence(detector, last) == {Status.UP: 0.0, Status.SUSPECT: 1.5, Status.DEAD: 2.5}
 
 
-def test_ragged_heartbeats_buy_patience_but_the_promise_holds() -> None:
+def test_irregular_heartbeats_extend_timeouts_within_their_limits() -> None:
     rng = random.Random(1)
     detector, last = beating(120.0, lambda: rng.choice((0.1, 0.2, 1.6)))
     began = silence(detector, last)
@@ -63,7 +63,7 @@ def test_ragged_heartbeats_buy_patience_but_the_promise_holds() -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_a_starved_machine_gives_no_false_verdict(seed: int) -> None:
+def test_overloaded_peer_is_not_declared_offline(seed: int) -> None:
     rng = random.Random(seed)
     detector = FailureDetector(RULES, 0.0)
     now = next_beat = 0.0
@@ -75,15 +75,15 @@ def test_a_starved_machine_gives_no_false_verdict(seed: int) -> None:
         assert detector.verdict(now) is not Status.DEAD
 
 
-def test_our_own_standstill_is_forgiven() -> None:
+def test_local_pause_is_not_blamed_on_the_peer() -> None:
     detector, last = beating(10.0)
     back = last + 30.0
     detector.forgive(30.0, back)
     assert detector.verdict(back) is Status.UP
-    assert detector.verdict(back + 2.6) is Status.DEAD, "from now on silence counts again"
+    assert detector.verdict(back + 2.6) is Status.DEAD, "missed heartbeats count again"
 
 
-def test_the_lag_of_its_loop_tells_a_starved_peer_from_a_dead_one() -> None:
+def test_reported_loop_lag_determines_the_status() -> None:
     detector, now = beating(10.0)
     for lag_s, status in ((0.4, Status.UP), (1.6, Status.SUSPECT), (3.0, Status.DEAD)):
         detector.beat(now, lag_s, 0.1)
@@ -92,7 +92,7 @@ def test_the_lag_of_its_loop_tells_a_starved_peer_from_a_dead_one() -> None:
     assert detector.beat(now + 1.0, 0.0, 0.1) is Status.UP
 
 
-def test_a_peer_that_does_not_hear_us_is_as_good_as_dead() -> None:
+def test_peer_that_receives_nothing_from_us_is_offline() -> None:
     detector, now = beating(10.0)
     detector.beat(now, 0.0, 2.6)
     assert detector.verdict(now) is Status.DEAD
@@ -100,7 +100,7 @@ def test_a_peer_that_does_not_hear_us_is_as_good_as_dead() -> None:
     assert detector.verdict(now + 1) is Status.UP
 
 
-def test_who_has_just_begun_to_talk_is_not_offended_to_be_unheard() -> None:
+def test_new_contact_has_a_grace_period() -> None:
     fresh = FailureDetector(RULES, 100.0)
     assert fresh.beat(100.2, 0.0, 3600.0) is Status.UP
     thawed, now = beating(10.0)
@@ -109,7 +109,7 @@ def test_who_has_just_begun_to_talk_is_not_offended_to_be_unheard() -> None:
     assert thawed.verdict(now + 60.1) is Status.UP
 
 
-def test_other_messages_are_signs_of_life_but_raise_nobody_from_the_dead() -> None:
+def test_other_messages_keep_a_peer_online_but_do_not_revive_it() -> None:
     detector, now = beating(10.0)
     for _ in range(10):
         now += 1.0
@@ -121,7 +121,7 @@ def test_other_messages_are_signs_of_life_but_raise_nobody_from_the_dead() -> No
     assert detector.beat(now + 3.2, 0.0, 0.0) is Status.UP
 
 
-def test_suspicion_grows_from_nothing_to_certainty() -> None:
+def test_suspicion_grows_from_zero_to_one() -> None:
     detector, now = beating(10.0)
     steps = [detector.suspicion(now + s) for s in (0.0, 0.5, 1.5, 2.4)]
     assert steps == sorted(steps) and steps[0] == 0.0 and steps[-1] < 1.0
@@ -130,8 +130,8 @@ def test_suspicion_grows_from_nothing_to_certainty() -> None:
 
 
 # ---- the membership -----------------------------------------------------------------------------------------
-class Hand:
-    """A clock that moves when told."""
+class ManualClock:
+    """A clock that the test advances."""
 
     def __init__(self) -> None:
         self.now_s = 1000.0
@@ -146,7 +146,7 @@ class Hand:
         raise AssertionError
 
 
-class NoPulse:
+class NoHeartbeats:
     def start(
         self,
         peers: Sequence[str],
@@ -174,8 +174,8 @@ class Links:
     def kick(self, peer: str) -> None:
         self.kicks += 1
 
-    def on_life(self, heard: Callable[[str], None]) -> None:
-        self.heard = heard
+    def on_life(self, on_traffic: Callable[[str], None]) -> None:
+        self.on_traffic = on_traffic
 
 
 NAMES = ("n1:9002", "n2:9002", "n3:9002", "n4:9002")
@@ -185,21 +185,21 @@ class Node:
     def __init__(
         self,
         name: str,
-        hand: Hand,
+        clock: ManualClock,
         incarnation: int = 1,
         secret: bytes = b"secret",
         **former: bytes,
     ) -> None:
         self.name = name
         self.links = Links()
-        self.notes = Notes()
+        self.notes = RecordingObserver()
         self.changes: list[tuple[str, Status, Status]] = []
         self.membership = Membership(
             me=Identity(node=name, incarnation=incarnation, keys=ClusterKeys(secret, **former)),
             peers=tuple(each for each in NAMES if each != name),
-            heartbeats=NoPulse(),
+            heartbeats=NoHeartbeats(),
             links=self.links,
-            clock=hand,
+            clock=clock,
             observer=self.notes,
             roster=IncarnationTable(),
         )
@@ -209,10 +209,10 @@ class Node:
         return self.membership.state(peer).status
 
 
-def talk(hand: Hand, seconds: float, *nodes: Node) -> None:
-    """Ticks, and every half second a heartbeat each way between all of these nodes."""
+def talk(clock: ManualClock, seconds: float, *nodes: Node) -> None:
+    """Advances time, exchanging heartbeats between all `nodes` every half second."""
     for tick in range(round(seconds / TICK_S)):
-        hand.now_s += TICK_S
+        clock.now_s += TICK_S
         for node in nodes:
             node.membership.tick()
         if tick % 5 == 0:
@@ -228,30 +228,30 @@ def beat(sender: Node, receiver: Node) -> None:
     sender.membership.answered(to, answer, 0.001)
 
 
-def pair(hand: Hand) -> tuple[Node, Node]:
-    return Node(NAMES[0], hand), Node(NAMES[1], hand)
+def pair(clock: ManualClock) -> tuple[Node, Node]:
+    return Node(NAMES[0], clock), Node(NAMES[1], clock)
 
 
-def test_of_two_nodes_one_begins_and_the_other_speaks_up_when_it_is_not_asked() -> None:
-    hand = Hand()
-    a, b = pair(hand)
+def test_second_node_sends_heartbeats_only_if_it_receives_none() -> None:
+    clock = ManualClock()
+    a, b = pair(clock)
     to_a, to_b = NAMES[0], NAMES[1]
     assert b.membership.due_heartbeat(to_a)
     for _ in range(3):
-        hand.now_s += 0.5
+        clock.now_s += 0.5
         assert a.membership.due_heartbeat(to_b)
         beat(a, b)
-        hand.now_s += 0.1
+        clock.now_s += 0.1
         assert b.membership.due_heartbeat(to_a) == b""
-    hand.now_s += 0.6  # its loop was too busy to answer, or nothing came
+    clock.now_s += 0.6  # no heartbeat arrived in time
     assert b.membership.due_heartbeat(to_a)
 
 
-def test_nodes_that_talk_are_up_and_one_never_heard_of_is_unknown_and_not_alive() -> None:
-    hand = Hand()
-    a, b = pair(hand)
+def test_peer_is_online_after_heartbeats_and_unknown_before() -> None:
+    clock = ManualClock()
+    a, b = pair(clock)
     assert a.membership.alive() == ()
-    talk(hand, 10.0, a, b)
+    talk(clock, 10.0, a, b)
     assert a.membership.alive() == ("n2:9002",)
     assert a.status("n3:9002") is Status.UNKNOWN
     assert not a.membership.is_dead("n3:9002")
@@ -261,31 +261,31 @@ def test_nodes_that_talk_are_up_and_one_never_heard_of_is_unknown_and_not_alive(
     assert a.membership.state("n2:9002").since_s == pytest.approx(9.9, abs=0.3)
 
 
-def test_a_dark_node_is_dead_within_three_seconds_and_back_with_its_first_heartbeat() -> None:
-    hand = Hand()
-    a, b = pair(hand)
-    talk(hand, 10.0, a, b)
-    cut = hand.now_s
-    talk(hand, 3.0, a)
+def test_node_is_offline_within_three_seconds_and_online_with_its_first_heartbeat() -> None:
+    clock = ManualClock()
+    a, b = pair(clock)
+    talk(clock, 10.0, a, b)
+    cut = clock.now_s
+    talk(clock, 3.0, a)
     assert a.changes[1:] == [
         ("n2:9002", Status.UP, Status.SUSPECT),
         ("n2:9002", Status.SUSPECT, Status.DEAD),
     ]
-    assert a.membership.state("n2:9002").since_s <= hand.now_s - cut
+    assert a.membership.state("n2:9002").since_s <= clock.now_s - cut
     assert a.membership.is_dead("n2:9002") and a.membership.alive() == ()
     assert a.links.log == ["returned n2:9002", "lost n2:9002"]
-    again = Node(NAMES[1], hand, incarnation=2)
+    again = Node(NAMES[1], clock, incarnation=2)
     beat(again, a)
     assert a.status("n2:9002") is Status.UP
     assert a.links.log[-1] == "returned n2:9002"
     assert a.membership.state("n2:9002").incarnation == 2
 
 
-def test_a_fast_restart_is_a_death_and_a_return() -> None:
-    hand = Hand()
-    a, b = pair(hand)
-    talk(hand, 10.0, a, b)
-    again = Node(NAMES[1], hand, incarnation=2)
+def test_fast_restart_is_reported_as_offline_then_online() -> None:
+    clock = ManualClock()
+    a, b = pair(clock)
+    talk(clock, 10.0, a, b)
+    again = Node(NAMES[1], clock, incarnation=2)
     beat(again, a)
     assert a.changes[1:] == [
         ("n2:9002", Status.UP, Status.DEAD),
@@ -297,22 +297,22 @@ def test_a_fast_restart_is_a_death_and_a_return() -> None:
 
 
 def test_versions_travel_with_heartbeats() -> None:
-    hand = Hand()
-    a, b = pair(hand)
+    clock = ManualClock()
+    a, b = pair(clock)
     b.membership.publish("identity", 7)
     b.membership.publish("config", 2)
-    talk(hand, 1.0, a, b)
+    talk(clock, 1.0, a, b)
     assert a.membership.state("n2:9002").versions == {"identity": 7, "config": 2}
     b.membership.publish("identity", 8)
-    talk(hand, 1.0, a, b)
+    talk(clock, 1.0, a, b)
     assert a.membership.state("n2:9002").versions == {"identity": 8, "config": 2}
 
 
-def test_our_own_frozen_loop_condemns_nobody_and_tells_its_lag() -> None:
-    hand = Hand()
-    a, b = pair(hand)
-    talk(hand, 10.0, a, b)
-    hand.now_s += 20.0  # a's loop stands still; its pulse's thread does not
+def test_blocked_loop_reports_its_lag_and_blames_no_peer() -> None:
+    clock = ManualClock()
+    a, b = pair(clock)
+    talk(clock, 10.0, a, b)
+    clock.now_s += 20.0  # a's loop is blocked, but not its heartbeat thread
     sealed = a.membership.make_heartbeat("n2:9002")
     assert a.membership.lag_s == pytest.approx(20.0, abs=0.2)
     b.membership.tick()
@@ -321,45 +321,45 @@ def test_our_own_frozen_loop_condemns_nobody_and_tells_its_lag() -> None:
     assert b.membership.is_dead("n1:9002")
     a.membership.tick()
     assert a.status("n2:9002") is Status.UP
-    talk(hand, 1.0, a, b)
+    talk(clock, 1.0, a, b)
     assert b.status("n1:9002") is Status.UP and a.status("n2:9002") is Status.UP
 
 
-def test_a_one_way_cut_is_a_death_on_both_sides() -> None:
-    hand = Hand()
-    a, b = pair(hand)
-    talk(hand, 10.0, a, b)
-    for tick in range(35):  # a's heartbeats and answers are lost; b's arrive
-        hand.now_s += TICK_S
+def test_one_way_partition_is_offline_on_both_sides() -> None:
+    clock = ManualClock()
+    a, b = pair(clock)
+    talk(clock, 10.0, a, b)
+    for tick in range(35):  # messages from a are lost; those from b arrive
+        clock.now_s += TICK_S
         a.membership.tick()
         b.membership.tick()
         if tick % 5 == 0:
             a.membership.receive(b.membership.make_heartbeat("n1:9002"))
     assert b.membership.is_dead("n1:9002")
     assert a.membership.is_dead("n2:9002")
-    talk(hand, 1.5, a, b)
+    talk(clock, 1.5, a, b)
     assert a.status("n2:9002") is Status.UP and b.status("n1:9002") is Status.UP
 
 
-def test_traffic_counts_as_life() -> None:
-    hand = Hand()
-    a, b = pair(hand)
-    talk(hand, 10.0, a, b)
+def test_traffic_keeps_a_peer_online() -> None:
+    clock = ManualClock()
+    a, b = pair(clock)
+    talk(clock, 10.0, a, b)
     for _ in range(10):
-        talk(hand, 1.0, a)
-        a.links.heard("n2:9002")
+        talk(clock, 1.0, a)
+        a.links.on_traffic("n2:9002")
     assert a.status("n2:9002") is Status.UP
-    a.links.heard("somebody else")
+    a.links.on_traffic("unknown:9002")
 
 
-def test_old_heartbeats_are_not_taken_for_new_ones() -> None:
-    hand = Hand()
-    a, b = pair(hand)
+def test_replayed_heartbeats_are_ignored() -> None:
+    clock = ManualClock()
+    a, b = pair(clock)
     recorded = b.membership.make_heartbeat("n1:9002")
     a.membership.receive(recorded)
-    talk(hand, 1.0, a, b)
+    talk(clock, 1.0, a, b)
     for _ in range(10):
-        talk(hand, 0.5, a)
+        talk(clock, 0.5, a)
         a.membership.receive(recorded)
     assert a.membership.is_dead("n2:9002")
 
@@ -375,9 +375,9 @@ def test_old_heartbeats_are_not_taken_for_new_ones() -> None:
 def test_heartbeats_that_are_not_for_us_are_refused_and_counted(
     sender: str, to: str, secret: bytes, reason: str
 ) -> None:
-    hand = Hand()
-    a = Node(NAMES[0], hand)
-    other = Node(sender, hand, secret=secret)
+    clock = ManualClock()
+    a = Node(NAMES[0], clock)
+    other = Node(sender, clock, secret=secret)
     with pytest.raises(PeerRefused) as refused:
         a.membership.receive(other.membership.make_heartbeat(to))
     assert refused.value.reason == reason
@@ -387,7 +387,7 @@ def test_heartbeats_that_are_not_for_us_are_refused_and_counted(
 
 @pytest.mark.parametrize("junk", [b"", b"\xff\xff\xff", b"\x0a\x02\xff\xff", bytes(100)])
 def test_junk_is_refused(junk: bytes) -> None:
-    a = Node(NAMES[0], Hand())
+    a = Node(NAMES[0], ManualClock())
     with pytest.raises(PeerRefused) as refused:
         a.membership.receive(junk)
     assert refused.value.reason in (BAD_MESSAGE, WRONG_SECRET)
@@ -395,17 +395,17 @@ def test_junk_is_refused(junk: bytes) -> None:
     assert a.membership.alive() == ()
 
 
-def test_a_node_with_the_new_secret_and_one_with_the_former_hear_each_other() -> None:
-    hand = Hand()
-    a, b = Node(NAMES[0], hand, secret=b"new", previous=b"secret"), Node(NAMES[1], hand)
+def test_heartbeats_work_during_secret_rotation() -> None:
+    clock = ManualClock()
+    a, b = Node(NAMES[0], clock, secret=b"new", previous=b"secret"), Node(NAMES[1], clock)
     a.membership.receive(b.membership.make_heartbeat("n1:9002"))
     b.membership.receive(a.membership.make_heartbeat("n2:9002"))
     assert (a.status("n2:9002"), b.status("n1:9002")) == (Status.UP, Status.UP)
 
 
-def test_after_the_rotation_the_former_secret_is_refused() -> None:
-    hand = Hand()
-    a, b = Node(NAMES[0], hand, secret=b"new"), Node(NAMES[1], hand)
+def test_previous_secret_is_refused_after_rotation() -> None:
+    clock = ManualClock()
+    a, b = Node(NAMES[0], clock, secret=b"new"), Node(NAMES[1], clock)
     for sender, receiver, name in ((a, b, "n2:9002"), (b, a, "n1:9002")):
         with pytest.raises(PeerRefused) as refused:
             receiver.membership.receive(sender.membership.make_heartbeat(name))
@@ -413,8 +413,8 @@ def test_after_the_rotation_the_former_secret_is_refused() -> None:
 
 
 def test_a_heartbeat_may_not_try_many_secrets() -> None:
-    hand = Hand()
-    a, b = pair(hand)
+    clock = ManualClock()
+    a, b = pair(clock)
     sealed = pb.Sealed()
     sealed.ParseFromString(b.membership.make_heartbeat("n1:9002"))
     sealed.macs[:] = [*(bytes(32) for _ in range(5)), *sealed.macs]
@@ -423,16 +423,16 @@ def test_a_heartbeat_may_not_try_many_secrets() -> None:
 
 
 def test_errors_open_breakers_only_as_far_as_a_quorum_can_spare() -> None:
-    hand = Hand()
-    nodes = [Node(name, hand) for name in NAMES]
-    talk(hand, 2.0, *nodes)
+    clock = ManualClock()
+    nodes = [Node(name, clock) for name in NAMES]
+    talk(clock, 2.0, *nodes)
     a = nodes[0]
-    guard = Guard(hand, StillRng())
+    guard = Guard(clock, NoJitterRng())
     guard.ask_before_opening(lambda target: a.membership.may_open(target, guard))
     targets = [guard.target("peer", name, "fast") for name in NAMES[1:]]
     for target in targets:
         for _ in range(5):
-            target.breaker.failed(0, hand.now_s, 0.0)
+            target.breaker.failed(0, clock.now_s, 0.0)
     assert [t.breaker.state for t in targets] == [
         BreakerState.OPEN,
         BreakerState.CLOSED,
@@ -440,10 +440,10 @@ def test_errors_open_breakers_only_as_far_as_a_quorum_can_spare() -> None:
     ], "one of four may go, a second would cost the quorum"
     drive = guard.target("drive", "disk1", "drive")
     for _ in range(3):
-        drive.breaker.failed(0, hand.now_s, 0.0)
+        drive.breaker.failed(0, clock.now_s, 0.0)
     assert drive.breaker.state is BreakerState.OPEN
-    talk(hand, 4.0, *[n for n in nodes if n is not nodes[2]])
+    talk(clock, 4.0, *[n for n in nodes if n is not nodes[2]])
     assert a.membership.is_dead(NAMES[2])
-    targets[1].breaker.failed(0, hand.now_s, 0.0)
+    targets[1].breaker.failed(0, clock.now_s, 0.0)
     assert targets[1].breaker.state is BreakerState.OPEN, "a dead peer's breaker is not held closed"
-    assert math.isfinite(targets[1].breaker.reopens_in(hand.now_s))
+    assert math.isfinite(targets[1].breaker.reopens_in(clock.now_s))

@@ -1,4 +1,4 @@
-"""Background work yields to clients, and never stands still."""
+"""Tests that throttled background work yields to clients but always makes progress."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.fakes.virtual_time import LoopClock, run_virtual
 
 
 class Work:
-    """Pieces of `took_s` each; notes how many ran beside each other."""
+    """Work items that take `took_s` each. Records the highest concurrency."""
 
     def __init__(self, took_s: float = 0.1) -> None:
         self.took_s = took_s
@@ -30,53 +30,53 @@ class Work:
         return item
 
 
-def test_without_clients_work_runs_beside_each_other_and_never_rests() -> None:
-    async def story() -> None:
+def test_work_runs_concurrently_without_delay_when_idle() -> None:
+    async def scenario() -> None:
         clock, work = LoopClock(), Work()
-        pace = Throttle(clock, lambda: 0)
+        throttle = Throttle(clock, lambda: 0)
         began = clock.monotonic()
-        done = await pace.each(range(20), work, concurrency=4, until=began + 60)
+        done = await throttle.each(range(20), work, concurrency=4, until=began + 60)
         assert sorted(done) == list(range(20)) and work.most == 4
         assert clock.monotonic() - began < 20 / 4 * 0.1 + 0.01
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_with_clients_one_piece_at_a_time_with_rests_three_times_as_long() -> None:
-    async def story() -> None:
+def test_work_runs_serially_with_delays_under_client_load() -> None:
+    async def scenario() -> None:
         clock, work = LoopClock(), Work()
-        pace = Throttle(clock, lambda: 1)
+        throttle = Throttle(clock, lambda: 1)
         began = clock.monotonic()
-        done = await pace.each(range(10), work, concurrency=4, until=began + 60)
+        done = await throttle.each(range(10), work, concurrency=4, until=began + 60)
         took = clock.monotonic() - began
         assert done == list(range(10)) and work.most == 1
         assert took >= 10 * 0.1 * (1 + THROTTLE_DELAY_FACTOR) - 0.01
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_however_slow_a_piece_was_the_rest_is_bounded() -> None:
-    async def story() -> None:
+def test_delay_is_capped() -> None:
+    async def scenario() -> None:
         clock = LoopClock()
         began = clock.monotonic()
         await Throttle(clock, lambda: 7).delay(1000.0)
         assert clock.monotonic() - began <= MAX_THROTTLE_DELAY_S + 0.01
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_work_that_does_not_fit_is_left_for_the_next_turn_in_order() -> None:
-    async def story() -> None:
+def test_work_beyond_the_deadline_is_left_for_the_next_run() -> None:
+    async def scenario() -> None:
         clock, work = LoopClock(), Work(took_s=1.0)
         until = clock.monotonic() + 2.5
         done = await Throttle(clock, lambda: 0).each(range(100), work, concurrency=2, until=until)
         assert work.order == [0, 1, 2, 3, 4, 5] and sorted(done) == work.order
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_a_piece_that_fails_ends_the_others() -> None:
-    async def story() -> None:
+def test_failing_item_cancels_the_others() -> None:
+    async def scenario() -> None:
         work = Work()
 
         async def fails_at_two(item: int) -> int:
@@ -91,39 +91,39 @@ def test_a_piece_that_fails_ends_the_others() -> None:
         await asyncio.sleep(1)
         assert work.order == [0, 1]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
 def paced(slowed: float, minutes: float = 2.0) -> tuple[float, int]:
-    """Clients whose requests take `slowed` times as long beside work -> (the rest factor, pieces done)."""
+    """Returns the delay factor and the items completed if background work slows client requests by `slowed`."""
 
-    async def story() -> tuple[float, int]:
+    async def scenario() -> tuple[float, int]:
         clock, rng, work = LoopClock(), random.Random(7), Work(took_s=0.03)
-        pace = Throttle(clock, lambda: 1)
+        throttle = Throttle(clock, lambda: 1)
         until = clock.monotonic() + minutes * 60
 
         async def client() -> None:
             while clock.monotonic() < until:
                 took_s = rng.lognormvariate(math.log(0.01), 0.5) * (slowed if work.running else 1.0)
                 await asyncio.sleep(took_s)
-                pace.client_impact.request_took(took_s)
+                throttle.client_impact.request_took(took_s)
 
         clients = asyncio.gather(*(client() for _ in range(4)))
-        done = await pace.each(range(1_000_000), work, concurrency=4, until=until)
+        done = await throttle.each(range(1_000_000), work, concurrency=4, until=until)
         await clients
-        return pace.delay_factor, len(done)
+        return throttle.delay_factor, len(done)
 
-    return run_virtual(story())
+    return run_virtual(scenario())
 
 
-def test_rests_follow_from_what_clients_feel() -> None:
+def test_delay_adapts_to_client_latency() -> None:
     gentle, many = paced(slowed=1.0)
     harsh, few = paced(slowed=3.0)
     assert gentle <= 1.5 * THROTTLE_DELAY_FACTOR and harsh > 3 * THROTTLE_DELAY_FACTOR
-    assert many > 2 * few > 100, "it never stands still"
+    assert many > 2 * few > 100, "work always makes progress"
 
 
-def test_requests_that_end_between_two_looks_are_seen() -> None:
+def test_requests_that_end_between_two_samples_are_counted() -> None:
     begun, running, others = 0, 0, [0]
     clients = ClientLoad(lambda: (running, begun), lambda: others)
     assert clients.count() == 0

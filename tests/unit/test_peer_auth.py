@@ -1,4 +1,4 @@
-"""The handshake, the seals and the numbers on openings, without a wire."""
+"""Tests the peer handshake, message authentication, replay protection and error encoding."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ KEY = bytes(32)
 def handshake(
     caller: auth.ClusterKeys, callee: auth.ClusterKeys, **tampered: object
 ) -> tuple[bytes, bytes]:
-    """The session keys of both ends. `tampered`: fields of the Hello that a third party changed on the way."""
+    """Returns the session keys of both ends. `tampered` holds the Hello fields that were changed in transit."""
     hello = pb.Hello(protocol=1, node="a", target="b", incarnation=1, lane="fast", nonce=b"n" * 16)
     seen = pb.Hello()
     seen.CopyFrom(hello)
@@ -49,7 +49,7 @@ def test_a_rotation_works_in_any_order(caller: auth.ClusterKeys, callee: auth.Cl
     assert at_caller == at_callee
 
 
-def test_other_secrets_and_changed_words_are_refused() -> None:
+def test_wrong_secret_and_tampered_hello_are_refused() -> None:
     keys = auth.ClusterKeys(b"secret")
     with pytest.raises(PeerRefused, match="HOLDFAST_CLUSTER_SECRET") as refused:
         handshake(keys, auth.ClusterKeys(b"other"))
@@ -59,7 +59,7 @@ def test_other_secrets_and_changed_words_are_refused() -> None:
             handshake(keys, keys, **tampered)
 
 
-def test_a_proof_of_one_handshake_is_none_in_another() -> None:
+def test_proof_cannot_be_replayed_in_another_handshake() -> None:
     keys = auth.ClusterKeys(b"secret")
     hello = pb.Hello(protocol=1, node="a", target="b", lane="fast", nonce=b"n" * 16)
     first = pb.Challenge(node="b", nonce=b"1" * 16, session=b"s" * 16)
@@ -81,7 +81,7 @@ def test_sealed_messages_open_in_order(size: int) -> None:
         assert receiver.open(sender.seal(body)) == body
 
 
-def test_replayed_dropped_changed_cut_and_turned_messages_are_refused() -> None:
+def test_replayed_dropped_modified_truncated_and_reflected_messages_are_refused() -> None:
     sender = auth.Seal(KEY, auth.TO_CALLEE)
     first, second = sender.seal(b"first" * 10), sender.seal(b"second" * 10)
 
@@ -119,7 +119,7 @@ def test_openings_come_in_any_order_but_each_once() -> None:
     for each in reversed(openings):
         receiver.check(each)
     for each in openings:
-        with pytest.raises(PeerRefused, match="seen before"):
+        with pytest.raises(PeerRefused, match="replayed"):
             receiver.check(each)
     forged = opening(sender)
     forged.header = b"other"
@@ -127,7 +127,7 @@ def test_openings_come_in_any_order_but_each_once() -> None:
         receiver.check(forged)
 
 
-def test_what_is_remembered_of_openings_is_bounded() -> None:
+def test_replay_window_is_limited() -> None:
     sender, receiver = auth.OpeningSeal(KEY), auth.OpeningSeal(KEY)
     first = opening(sender)
     receiver.check(first)
@@ -138,7 +138,7 @@ def test_what_is_remembered_of_openings_is_bounded() -> None:
         receiver.check(first)
 
 
-def test_the_roster_refuses_the_past() -> None:
+def test_older_incarnation_is_refused() -> None:
     roster = auth.IncarnationTable()
     assert roster.current("a") == 0
     assert roster.observe("a", 5) and roster.observe("a", 5) and roster.observe("a", 7)
@@ -166,13 +166,13 @@ def test_every_error_class_survives_the_wire() -> None:
             assert back.code == made.code  # type: ignore[attr-defined]
 
 
-def test_errors_with_a_version_arrive_as_what_they_are_kinds_of() -> None:
+def test_version_errors_arrive_as_their_base_class() -> None:
     deleted = decode_error("peer:1", *encode_error(errors.Deleted("key", "v1")))
     marker = decode_error("peer:1", *encode_error(errors.IsDeleteMarker("v1")))
     assert (type(deleted), type(marker)) == (errors.NoSuchKey, errors.ClientError)
 
 
-def test_what_nobody_expected_is_named_and_not_described() -> None:
+def test_unexpected_error_reveals_only_its_class() -> None:
     name, detail = encode_error(KeyError("a secret"))
     assert (name, detail) == ("TargetFailed", "internal error (KeyError)")
     assert type(decode_error("p", "NoSuchClass", "x")) is TargetFailed

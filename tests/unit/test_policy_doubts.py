@@ -1,4 +1,4 @@
-"""Policies with actions that no request asks for are stored, and told."""
+"""Tests that policies with unknown actions are stored with a warning."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.fakes.s3_server import ROOT_SECRET as SECRET
 from tests.fakes.s3_server import S3TestServer as S3World
 from tests.fakes.s3_server import listening
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.identity_world import World
+from tests.unit.identity_cluster import IdentityCluster
 from tests.unit.test_cli import ROOT, Node, node, run
 
 assert node  # a fixture
@@ -44,20 +44,18 @@ def policy(*actions: str) -> str:
     ],
 )
 def test_a_misspelt_action_names_the_nearest(action: str, meant: str) -> None:
-    (doubt,) = text_warnings(policy("s3:PutObject", action))
-    assert doubt == f"no request asks for the action {action}: did you mean {meant}?"
+    (warning,) = text_warnings(policy("s3:PutObject", action))
+    assert warning == f"unknown action {action}: did you mean {meant}?"
 
 
-def test_nothing_is_said_of_actions_that_exist() -> None:
+def test_known_actions_cause_no_warning() -> None:
     fine = ("*", "s3:*", "s3:Get*", "S3:GETOBJECT", "s3:?etObject", "ec2:RunInstances", "*:*")
     assert text_warnings(policy(*fine)) == ()
     assert text_warnings("no policy") == ()
-    assert text_warnings(policy("s3:Frobnicate")) == (
-        "no request asks for the action s3:Frobnicate",
-    )
+    assert text_warnings(policy("s3:Frobnicate")) == ("unknown action s3:Frobnicate",)
 
 
-def test_every_action_that_is_asked_for_is_known() -> None:
+def test_every_action_in_use_is_known() -> None:
     asked = {operation.action for operation in OPERATIONS if operation.action}
     asked |= {f"{row.service}:{row.name}" for row in ACTIONS.values()}
     stands_for = {action for actions in aliases.STANDS_FOR.values() for action in actions}
@@ -69,16 +67,16 @@ def test_every_action_that_is_asked_for_is_known() -> None:
     assert not sorted(action for action in asked if action.lower() not in KNOWN)
 
 
-def test_only_what_is_new_is_told_of() -> None:
+def test_only_new_policies_cause_warnings() -> None:
     before = put_policy(Directory(), "old", policy("s3:GetObjekt"))
     after = put_policy(before, "new", policy("s3:PutObjekt"))
     assert new_policy_warnings(before, after).keys() == {"new"}
     assert new_policy_warnings(after, after) == {}
 
 
-def test_the_node_that_stores_it_logs_it() -> None:
-    async def story() -> None:
-        world = World(1)
+def test_identity_policy_warning_is_logged() -> None:
+    async def scenario() -> None:
+        world = IdentityCluster(1)
         changes = world.identity(1).changes
         with capture_logs() as logs:
             await changes.put_policy("reads", policy("s3:GetObject"), deadline=world.by(5))
@@ -87,10 +85,10 @@ def test_the_node_that_stores_it_logs_it() -> None:
         (line,) = logs
         assert line["policy"] == "typo" and "did you mean s3:GetObject?" in line["doubts"][0]
 
-    run_virtual(story())
+    run_virtual(scenario())
 
 
-def test_so_is_the_policy_of_a_bucket() -> None:
+def test_bucket_policy_warning_is_logged() -> None:
     statement = {
         "Effect": "Deny", "Principal": "*", "Action": "s3:GetObjekt", "Resource": "arn:aws:s3:::docs-1/*",
     }  # fmt: skip
@@ -106,11 +104,11 @@ def test_so_is_the_policy_of_a_bucket() -> None:
     assert line["bucket"] == "docs-1" and "did you mean s3:GetObject?" in line["doubts"][0]
 
 
-def test_the_command_stores_it_and_warns(tmp_path: Path, node: str) -> None:
+def test_cli_stores_the_policy_and_warns(tmp_path: Path, node: str) -> None:
     Node.answers = {"/admin/v1/policies": (201, {"name": "p"})}
     file = tmp_path / "policy.json"
     file.write_text(policy("s3:GetObjekt"))
     done = run("policy", "put", "p", str(file), "--console", node, **ROOT)
     assert done.exit_code == 0
     assert "stored policy p" in done.output
-    assert "warning: no request asks for the action s3:GetObjekt: did you mean" in done.output
+    assert "warning: unknown action s3:GetObjekt: did you mean" in done.output

@@ -1,4 +1,4 @@
-"""SMART is asked where `smartctl` is there, and nothing depends on it."""
+"""Tests the optional SMART status check through `smartctl`."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def smartctl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("no JSON", None),
     ],
 )
-def test_the_verdict_of_the_drive(smartctl: Path, answer: str, fails: bool | None) -> None:
+def test_smart_status_is_parsed(smartctl: Path, answer: str, fails: bool | None) -> None:
     smartctl.write_text(answer)
     assert asyncio.run(smart.expects_to_fail("/data/disk1")) is fails
 
@@ -51,7 +51,7 @@ async def test_without_smartctl_nothing_is_known(
     assert await smart.expects_to_fail("/data/disk1") is None
 
 
-def test_the_disk_under_a_partition_is_asked(tmp_path: Path) -> None:
+def test_partition_resolves_to_its_disk(tmp_path: Path) -> None:
     number = os.stat(tmp_path).st_dev
     partition = tmp_path / "devices" / "sdq" / "sdq1"
     partition.mkdir(parents=True)
@@ -63,11 +63,11 @@ def test_the_disk_under_a_partition_is_asked(tmp_path: Path) -> None:
     assert smart.device_of(str(tmp_path), tmp_path) == "/dev/sdq"
 
 
-def test_a_drive_that_expects_to_fail_is_told_and_a_mistake_is_taken_back() -> None:
+def test_smart_warning_is_reported_and_can_be_cleared() -> None:
     group = ConditionGroup()
     group.set_out("d", False)
     group.set_warned("d", True)
-    assert group.notices() == ["d is likely to fail soon: its SMART status says so"]
+    assert group.notices() == ["d is likely to fail soon: SMART predicts a failure"]
     assert group.member("d").score == 0.0
     group.set_warned("d", False)
     assert group.notices() == [] and group.member("d").score == 1.0

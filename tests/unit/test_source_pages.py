@@ -1,4 +1,4 @@
-"""Listings of a source that misbehaves in ways that no real server at hand does. A broken listing is never the end."""
+"""Tests listings of a misbehaving migration source. A broken listing must never count as complete."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who is slow, and when an answer counts as late, from what answers took."""
+"""Tests `LatencyTracker`, which detects slow nodes and sets the delay for hedged requests."""
 
 from __future__ import annotations
 
@@ -22,18 +22,20 @@ class Clock:
         raise AssertionError(seconds)
 
 
-class World:
+class LatencyHarness:
     def __init__(self, sites: str = "    ") -> None:
-        """`sites`: the one of each node."""
+        """`sites` has one character per node."""
         self.clock = Clock()
         self.latencies = LatencyTracker(
             self.clock, dict(zip(NODES, sites, strict=True)).__getitem__
         )
         self.metrics = Metrics(clock=self.clock)
 
-    def go_on(self, judgements: int, **seconds: float) -> None:
-        """Ten answers of each node between two judgements, of 1 ms where nothing else is said; 0: none."""
-        for _ in range(judgements):
+    def run(self, evaluations: int, **seconds: float) -> None:
+        """Runs `evaluations` rounds of ten responses per node. The default latency is 1 ms, and 0 means no
+        responses.
+        """
+        for _ in range(evaluations):
             for node in NODES:
                 took_s = seconds.get(node, 0.001)
                 for _ in range(10 if took_s else 0):
@@ -46,71 +48,71 @@ class World:
 
 
 def test_a_node_that_takes_ten_times_as_long_is_known_in_a_few_seconds() -> None:
-    world = World()
-    world.go_on(10)
+    world = LatencyHarness()
+    world.run(10)
     assert world.slow() == []
-    world.go_on(10, b=0.01)
+    world.run(10, b=0.01)
     assert world.slow() == ["b"]
     assert 'holdfast_peer_slow{peer="b"} 1.0' in world.metrics.render().decode()
 
 
-def test_one_pause_of_a_busy_machine_makes_nobody_slow() -> None:
-    world = World()
-    world.go_on(10)
-    world.go_on(2, b=0.5)
-    world.go_on(10)
+def test_brief_pause_marks_no_node_slow() -> None:
+    world = LatencyHarness()
+    world.run(10)
+    world.run(2, b=0.5)
+    world.run(10)
     assert world.slow() == []
 
 
 def test_a_round_trip_does_not_make_the_only_neighbour_slow():
-    world = World(sites="xxyy")
-    world.go_on(20, a=0.0007, b=0.0022, c=0, d=0)
+    world = LatencyHarness(sites="xxyy")
+    world.run(20, a=0.0007, b=0.0022, c=0, d=0)
     assert world.slow() == []
-    world.go_on(20, a=0.0007, b=0.005, c=0, d=0)
+    world.run(20, a=0.0007, b=0.005, c=0, d=0)
     assert world.slow() == ["b"]
 
 
 def test_all_nodes_slow_means_none_is() -> None:
-    world = World()
-    world.go_on(20, a=0.1, b=0.12, c=0.09, d=0.11)
+    world = LatencyHarness()
+    world.run(20, a=0.1, b=0.12, c=0.09, d=0.11)
     assert world.slow() == []
 
 
-def test_a_slow_node_is_tried_again_and_put_off_at_once_if_it_still_is() -> None:
-    world = World()
-    world.go_on(10, b=0.01)
-    world.go_on(int(2 * SLOW_KEEP_S) + 1, b=0)  # nobody asks it
+def test_slow_node_is_retried_and_marked_again_if_still_slow() -> None:
+    world = LatencyHarness()
+    world.run(10, b=0.01)
+    world.run(int(2 * SLOW_KEEP_S) + 1, b=0)  # it receives no requests
     assert world.slow() == []
-    world.go_on(1, b=0.01)
+    world.run(1, b=0.01)
     assert world.slow() == ["b"]
-    world.go_on(int(2 * SLOW_KEEP_S) + 1, b=0.001)
+    world.run(int(2 * SLOW_KEEP_S) + 1, b=0.001)
     assert world.slow() == []
 
 
-def test_the_bound_follows_what_is_usual_and_not_the_slow_one() -> None:
-    world = World()
+def test_hedge_delay_follows_typical_latency() -> None:
+    world = LatencyHarness()
     assert world.latencies.late_after_s(RequestKind.READ) == HEDGE_CEILING_S
-    world.go_on(10, b=0.2)
+    world.run(10, b=0.2)
     assert world.latencies.late_after_s(RequestKind.READ) == HEDGE_FLOOR_S
-    world.go_on(10, a=0.03, b=0.2, c=0.03, d=0.03)
+    world.run(10, a=0.03, b=0.2, c=0.03, d=0.03)
     assert world.latencies.late_after_s(RequestKind.READ) == 0.06
-    world.go_on(10, a=0.3, b=0.3, c=0.3, d=0.3)
+    world.run(10, a=0.3, b=0.3, c=0.3, d=0.3)
     assert world.latencies.late_after_s(RequestKind.READ) == HEDGE_CEILING_S
 
 
-def test_distance_makes_nobody_slow_and_the_bound_has_it_in_it() -> None:
-    world = World("xxyy")
-    world.go_on(20, c=0.041, d=0.043)
+def test_site_latency_marks_no_node_slow_and_extends_the_hedge_delay() -> None:
+    world = LatencyHarness("xxyy")
+    world.run(20, c=0.041, d=0.043)
     assert world.slow() == []
     assert world.latencies.late_after_s(RequestKind.READ, "b") == HEDGE_FLOOR_S
     assert world.latencies.late_after_s(RequestKind.READ, "bc") == 2 * 0.041
-    world.go_on(10, c=0.041, d=0.4)
+    world.run(10, c=0.041, d=0.4)
     assert world.slow() == ["d"]
 
 
 def test_a_near_node_is_not_slow_while_it_is_faster_than_the_far_ones() -> None:
-    world = World("xxyy")
-    world.go_on(20, b=0.02, c=0.041, d=0.041)
+    world = LatencyHarness("xxyy")
+    world.run(20, b=0.02, c=0.041, d=0.041)
     assert world.slow() == []
-    world.go_on(10, b=0.06, c=0.041, d=0.041)
+    world.run(10, b=0.06, c=0.041, d=0.041)
     assert world.slow() == ["b"]

@@ -1,4 +1,4 @@
-"""The topology built from a format, where keys go, and what peers compare."""
+"""Tests the topology built from a format file, key placement, and the handshake in which peers compare clusters."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from node.drives.format import Format, State, decode_format, encode_format
 from node.errors import ClientError, DriveFailed, HoldfastError, TargetFailed
 from node.protocol import drive_ops
 from node.rpc.methods import Method
-from tests.unit.forming_world import World
+from tests.unit.bootstrap_cluster import BootstrapCluster
 
 
 async def test_four_nodes_make_one_set_in_node_order() -> None:
-    world = World()
+    world = BootstrapCluster()
     cluster = await world.form()
     topology = build_topology(world.settings("node2:9002"), cluster)
     (erasure_set,) = topology.sets
@@ -34,16 +34,16 @@ async def test_four_nodes_make_one_set_in_node_order() -> None:
 
 
 async def test_parity_applies_to_objects_and_not_to_system_objects() -> None:
-    world = World()
-    formings = [world.node(name, parity=4)[0] for name in world.nodes]
-    clusters = await asyncio.gather(*(forming.run() for forming in formings))
+    world = BootstrapCluster()
+    bootstraps = [world.node(name, parity=4)[0] for name in world.nodes]
+    clusters = await asyncio.gather(*(bootstrap.run() for bootstrap in bootstraps))
     (erasure_set,) = build_topology(world.settings("node1:9002"), clusters[0]).sets
     assert erasure_set.geometry.k == 12
     assert erasure_set.system_geometry.k == 8
 
 
 async def test_many_drives_make_sets_and_keys_spread_over_them() -> None:
-    world = World("node{1...4}:9002/data/disk{1...8}")
+    world = BootstrapCluster("node{1...4}:9002/data/disk{1...8}")
     topology = build_topology(world.settings("node1:9002"), await world.form())
     assert len(topology.sets) == 2
     placed = [topology.home("bucket", f"key{number}").index for number in range(200)]
@@ -53,8 +53,8 @@ async def test_many_drives_make_sets_and_keys_spread_over_them() -> None:
     assert [s.slots[p].drive for s, p in topology.local_slots] == list(range(8))
 
 
-async def test_a_single_node_has_one_place_to_rotate_to() -> None:
-    world = World("/data/disk{1...4}")
+async def test_single_node_has_one_set() -> None:
+    world = BootstrapCluster("/data/disk{1...4}")
     topology = build_topology(world.settings("local:9002"), await world.form())
     assert topology.sets[0].geometry.k == 2
     assert topology.home("b", "k") is topology.sets[0]
@@ -62,7 +62,7 @@ async def test_a_single_node_has_one_place_to_rotate_to() -> None:
 
 
 async def test_equal_fingerprints_have_no_difference() -> None:
-    cluster = await World().form()
+    cluster = await BootstrapCluster().form()
     replaced = cluster.with_drive("node1:9002", 0, "ab" * 16)
     assert compare(fingerprint(cluster, "node1:9002"), fingerprint(replaced, "node2:9002")) == []
 
@@ -70,7 +70,7 @@ async def test_equal_fingerprints_have_no_difference() -> None:
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        ({"protocol": 9}, "node2:9002 speaks protocol 9"),
+        ({"protocol": 9}, "node2:9002 uses protocol 9"),
         ({"cluster_id": "00"}, "node2:9002 belongs to cluster 00"),
         (
             {"topology": "x", "nodes": ("a:1",), "drives_per_node": 2},
@@ -81,7 +81,7 @@ async def test_equal_fingerprints_have_no_difference() -> None:
     ],
 )
 async def test_each_difference_is_named(change: dict[str, object], message: str) -> None:
-    cluster = await World().form()
+    cluster = await BootstrapCluster().form()
     mine = fingerprint(cluster, "node1:9002")
     theirs = msgspec.structs.replace(fingerprint(cluster, "node2:9002"), **change)
     (difference,) = compare(mine, theirs)
@@ -89,38 +89,41 @@ async def test_each_difference_is_named(change: dict[str, object], message: str)
 
 
 async def test_the_hash_is_of_nodes_and_their_order() -> None:
-    one, two = await World().form(), await World("node{1...4}:9002/data/disk{1...8}").form()
+    one, two = (
+        await BootstrapCluster().form(),
+        await BootstrapCluster("node{1...4}:9002/data/disk{1...8}").form(),
+    )
     assert topology_hash(one) != topology_hash(two)
 
 
 # ---- over the wire -----------------------------------------------------------------------------------
 class OneGate:
-    """The gate of one node of a world."""
+    """The drive gate of one node, backed by in-memory drives."""
 
-    def __init__(self, world: World, node: str) -> None:
+    def __init__(self, world: BootstrapCluster, node: str) -> None:
         self.world, self.node = world, node
 
     async def ask_at(
-        self, index: int, verb: drive_ops.FormatRead | drive_ops.FormatWrite, *, deadline: float
+        self, index: int, op: drive_ops.FormatRead | drive_ops.FormatWrite, *, deadline: float
     ) -> drive_ops.Reply:
-        if isinstance(verb, drive_ops.FormatWrite):
-            await self.world.write(self.node, index, verb.data, deadline=deadline)
+        if isinstance(op, drive_ops.FormatWrite):
+            await self.world.write(self.node, index, op.data, deadline=deadline)
             return drive_ops.Done()
         return drive_ops.Blob(await self.world.read(self.node, index, deadline=deadline))
 
 
 class Mesh:
-    """Nodes that answer each other's FORMING calls by their real handlers."""
+    """Nodes that serve each other's bootstrap calls with their real handlers."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: BootstrapCluster) -> None:
         self.world = world
-        self.desks: dict[str, Handshake] = {}
-        self.formings = {}
+        self.handshakes: dict[str, Handshake] = {}
+        self.bootstraps = {}
         for name in world.nodes:
             access = ClusterDriveAccess(name, OneGate(world, name), _Calls(self, name))
-            forming, _, _ = world.node(name, access)
-            self.formings[name] = forming
-            self.desks[name] = Handshake(name, OneGate(world, name), forming)
+            bootstrap, _, _ = world.node(name, access)
+            self.bootstraps[name] = bootstrap
+            self.handshakes[name] = Handshake(name, OneGate(world, name), bootstrap)
 
 
 class _Calls:
@@ -131,45 +134,46 @@ class _Calls:
         self, peer: str, method: Method, payload: bytes, *, deadline: float
     ) -> asyncio.Future[bytes]:
         assert method is Method.FORMING
-        answer = self.mesh.desks[peer].handle(self.me, payload, deadline=deadline)
+        answer = self.mesh.handshakes[peer].handle(self.me, payload, deadline=deadline)
         return asyncio.ensure_future(answer)
 
 
-async def test_a_cluster_forms_over_the_handlers() -> None:
-    mesh = Mesh(World())
-    clusters = await asyncio.gather(*(forming.run() for forming in mesh.formings.values()))
+async def test_cluster_bootstraps_through_the_rpc_handlers() -> None:
+    mesh = Mesh(BootstrapCluster())
+    clusters = await asyncio.gather(*(bootstrap.run() for bootstrap in mesh.bootstraps.values()))
     assert len({cluster.cluster_id for cluster in clusters}) == 1
     assert all(decode_format(d).state is State.FORMED for d in mesh.world.content.values())
 
 
-async def test_peers_greet_and_learn_replaced_drives() -> None:
-    mesh = Mesh(World())
-    await asyncio.gather(*(forming.run() for forming in mesh.formings.values()))
+async def test_handshake_propagates_replaced_drives() -> None:
+    mesh = Mesh(BootstrapCluster())
+    await asyncio.gather(*(bootstrap.run() for bootstrap in mesh.bootstraps.values()))
     mesh.world.content["node2:9002", 0] = b""
-    await mesh.formings["node2:9002"].review()
-    await mesh.formings["node2:9002"].accept(0)
+    await mesh.bootstraps["node2:9002"].review()
+    await mesh.bootstraps["node2:9002"].accept(0)
     calls = _Calls(mesh, "node1:9002")
-    found = await mesh.desks["node1:9002"].shake_hands("node2:9002", calls, deadline=1e9)
+    found = await mesh.handshakes["node1:9002"].shake_hands("node2:9002", calls, deadline=1e9)
     assert found == ()
-    learnt = mesh.formings["node1:9002"].cluster
+    learnt = mesh.bootstraps["node1:9002"].cluster
     assert learnt is not None
     assert learnt.generation_at("node2:9002", 0) == 1
 
 
-async def test_a_greeting_of_another_cluster_is_a_difference_on_both_sides() -> None:
-    mesh, other = Mesh(World()), World()
+async def test_handshake_with_another_cluster_is_reported_on_both_sides() -> None:
+    mesh, other = Mesh(BootstrapCluster()), BootstrapCluster()
     other.seed = 50
-    await asyncio.gather(*(forming.run() for forming in mesh.formings.values()))
+    await asyncio.gather(*(bootstrap.run() for bootstrap in mesh.bootstraps.values()))
     await other.form()
     stranger, _, _ = other.node("node2:9002")
     await stranger.run()
-    mesh.desks["node2:9002"] = Handshake("node2:9002", OneGate(other, "node2:9002"), stranger)
+    mesh.handshakes["node2:9002"] = Handshake("node2:9002", OneGate(other, "node2:9002"), stranger)
     calls = _Calls(mesh, "node1:9002")
-    found = await mesh.desks["node1:9002"].shake_hands("node2:9002", calls, deadline=1e9)
+    found = await mesh.handshakes["node1:9002"].shake_hands("node2:9002", calls, deadline=1e9)
     assert "node2:9002 belongs to cluster" in found[0]
-    assert mesh.desks["node1:9002"].differences() == {"node2:9002": found}
+    assert mesh.handshakes["node1:9002"].differences() == {"node2:9002": found}
     assert (
-        "node1:9002 belongs to cluster" in mesh.desks["node2:9002"].differences()["node1:9002"][0]
+        "node1:9002 belongs to cluster"
+        in mesh.handshakes["node2:9002"].differences()["node1:9002"][0]
     )
 
 
@@ -180,36 +184,36 @@ async def _write(mesh: Mesh, drive: int, value: Format) -> None:
     await access.write("node2:9002", drive, encode_format(value), deadline=1e9)
 
 
-async def test_a_peer_cannot_write_what_does_harm() -> None:
-    mesh, other = Mesh(World()), World()
+async def test_harmful_format_writes_from_a_peer_are_refused() -> None:
+    mesh, other = Mesh(BootstrapCluster()), BootstrapCluster()
     other.seed = 50
     alien = await other.form()
-    await asyncio.gather(*(forming.run() for forming in mesh.formings.values()))
-    cluster = mesh.formings["node2:9002"].cluster
+    await asyncio.gather(*(bootstrap.run() for bootstrap in mesh.bootstraps.values()))
+    cluster = mesh.bootstraps["node2:9002"].cluster
     assert cluster is not None
     before = dict(mesh.world.content)
     with pytest.raises(DriveFailed, match="belongs to cluster"):
         await _write(mesh, 0, alien.seen_from("node2:9002", 0))
-    with pytest.raises(DriveFailed, match="it is for drive 2 of node2"):
+    with pytest.raises(DriveFailed, match="for drive 2 of node2"):
         await _write(mesh, 0, cluster.seen_from("node2:9002", 1))
     replaced = cluster.with_drive("node2:9002", 0, "ab" * 16)
-    with pytest.raises(DriveFailed, match="another id"):
+    with pytest.raises(DriveFailed, match="different id"):
         await _write(mesh, 0, replaced.seen_from("node2:9002", 0))
     assert mesh.world.content == before
     mesh.world.content["node2:9002", 0] = b""
-    await mesh.formings["node2:9002"].review()
-    with pytest.raises(DriveFailed, match="takes in its empty drives itself"):
+    await mesh.bootstraps["node2:9002"].review()
+    with pytest.raises(DriveFailed, match="already formed"):
         await _write(mesh, 0, cluster.seen_from("node2:9002", 0))
     assert mesh.world.content["node2:9002", 0] == b""
 
 
-async def test_nonsense_is_refused() -> None:
-    mesh = Mesh(World())
-    desk = mesh.desks["node2:9002"]
+async def test_invalid_requests_are_refused() -> None:
+    mesh = Mesh(BootstrapCluster())
+    handshake = mesh.handshakes["node2:9002"]
     with pytest.raises(ClientError):
-        await desk.handle("node1:9002", b"\xff", deadline=1e9)
+        await handshake.handle("node1:9002", b"\xff", deadline=1e9)
     payload = msgspec.msgpack.encode(WriteFormatRequest(0, b"{}"))
-    reply = drive_ops.decode_reply(await desk.handle("node1:9002", payload, deadline=1e9))
+    reply = drive_ops.decode_reply(await handshake.handle("node1:9002", payload, deadline=1e9))
     assert isinstance(reply, drive_ops.Failed)
     access = ClusterDriveAccess(
         "node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
@@ -218,15 +222,15 @@ async def test_nonsense_is_refused() -> None:
         await access.read("node2:9002", 9, deadline=1e9)
 
 
-async def test_a_drive_that_fails_is_told_as_such_over_the_wire() -> None:
-    mesh = Mesh(World())
-    mesh.world.broken["node2:9002", 1] = DriveFailed("foreign", "there is photos")
+async def test_drive_faults_are_preserved_over_rpc() -> None:
+    mesh = Mesh(BootstrapCluster())
+    mesh.world.broken["node2:9002", 1] = DriveFailed("foreign", "found photos")
     access = ClusterDriveAccess(
         "node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
     )
     with pytest.raises(DriveFailed) as caught:
         await access.read("node2:9002", 1, deadline=1e9)
-    assert (caught.value.fault, caught.value.detail) == ("foreign", "there is photos")
+    assert (caught.value.fault, caught.value.detail) == ("foreign", "found photos")
     mesh.world.broken["node2:9002", 1] = TargetFailed("process gone")
     with pytest.raises(HoldfastError, match="process gone"):
         await access.read("node2:9002", 1, deadline=1e9)

@@ -61,6 +61,6 @@ def test_not_resource_with_an_unverified_variable_makes_no_exception() -> None:
     assert decide(allow, verified=False, key="home/b@x.org/1") is Decision.IMPLICIT_DENY
 
 
-def test_what_does_not_depend_on_the_value_is_unaffected() -> None:
+def test_statements_independent_of_the_value_are_unaffected() -> None:
     deny = {"Effect": "Deny", "Action": "s3:*", "Resource": HOME}
     assert decide(ANYTHING, deny, verified=False, key="shared/1") is Decision.ALLOW

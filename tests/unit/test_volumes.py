@@ -1,4 +1,4 @@
-"""HOLDFAST_VOLUMES: patterns, lists, and what is refused."""
+"""Tests the parsing of HOLDFAST_VOLUMES."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def listed(text: str) -> list[str]:
     return [str(volume) for volume in parse_volumes(text)]
 
 
-def test_a_pattern_goes_node_by_node() -> None:
+def test_pattern_expands_node_by_node() -> None:
     assert listed("node{1...2}:9002/data/disk{1...2}") == [
         "node1:9002/data/disk1",
         "node1:9002/data/disk2",
@@ -38,7 +38,7 @@ def test_leading_zeros_are_kept() -> None:
     assert listed("/d{1...03}") == ["local:9002/d01", "local:9002/d02", "local:9002/d03"]
 
 
-def test_ipv6_hosts_stand_in_brackets() -> None:
+def test_ipv6_hosts_are_bracketed() -> None:
     (volume,) = parse_volumes("[FD00::2]:9002/data")
     assert volume == Volume(host="fd00::2", port=9002, path="/data")
     assert volume.node == "[fd00::2]:9002"
@@ -48,7 +48,7 @@ def test_ipv6_hosts_stand_in_brackets() -> None:
     )
 
 
-def test_ports_may_count_too() -> None:
+def test_ports_may_be_ranges() -> None:
     assert node_names(parse_volumes("127.0.0.1:90{02...04}/d")) == (
         "127.0.0.1:9002",
         "127.0.0.1:9003",
@@ -69,7 +69,7 @@ def test_sites_are_named_in_front_of_their_entries() -> None:
     assert digest_of(plain) != digest_of(volumes)
 
 
-def test_paths_are_normal() -> None:
+def test_paths_are_normalized() -> None:
     assert listed("n:1//data//disk1/") == ["n:1/data/disk1"]
     assert listed("n:1/Data") == ["n:1/Data"]
 
@@ -80,17 +80,17 @@ def test_paths_are_normal() -> None:
         ("", "empty"),
         ("bonn=node1:9002/d node2:9002/d", "node2:9002 has no site and other nodes have one"),
         ("bonn=node1:9002/a kiel=node1:9002/b", "node1:9002 is listed at two sites"),
-        ("=node1:9002/a", "no name of a site"),
-        ("site{1...2}=node{1...2}:9002/a", "no name of a site"),
-        ("http://node1:9002/data", "leave the scheme out"),
-        ("node1:9002/a,node2:9002/a", "separate entries by spaces"),
+        ("=node1:9002/a", "not a site name"),
+        ("site{1...2}=node{1...2}:9002/a", "not a site name"),
+        ("http://node1:9002/data", "omit the scheme"),
+        ("node1:9002/a,node2:9002/a", "commas"),
         ("node1/data", "write host:port/path"),
         ("node1:9002", "the path of the drive is missing"),
-        ("node1:x/data", "the port after the host"),
-        ("node1:0/data", "the port after the host"),
-        ("node1:65536/data", "the port after the host"),
-        ("no_de!:9002/data", "no host name"),
-        (":9002/data", "no host name"),
+        ("node1:x/data", "the port must be"),
+        ("node1:0/data", "the port must be"),
+        ("node1:65536/data", "the port must be"),
+        ("no_de!:9002/data", "not a host name"),
+        (":9002/data", "not a host name"),
         ("fd00::2:9002/data", "write host:port/path"),
         ("node{1..4}:9002/data", "three dots"),
         ("node{a...d}:9002/data", "three dots"),
@@ -99,13 +99,13 @@ def test_paths_are_normal() -> None:
         ("node1:9002/", "root directory"),
         ("node1:9002/a/../b", "without '..'"),
         ("node1:9002/a node1:9002/a/", "listed twice"),
-        ("node1:9002/a node1:9002/a/b/c", "lies inside another drive"),
+        ("node1:9002/a node1:9002/a/b/c", "inside another drive"),
         ("/data1 node1:9002/data", "has no host"),
-        ("local:9002/data", "stands for a node alone"),
+        ("local:9002/data", "'local' is reserved"),
         ("disk1", "write host:port/path"),
     ],
 )
-def test_what_is_refused(text: str, message: str) -> None:
+def test_invalid_volumes_are_rejected(text: str, message: str) -> None:
     with pytest.raises(ConfigError, match=message):
         parse_volumes(text)
 
@@ -118,12 +118,12 @@ def test_pools_are_separated_by_a_plus() -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("a:1/x +", "name drives on both sides"),
-        ("+ a:1/x", "name drives on both sides"),
-        ("a:1/x + + b:1/x", "name drives on both sides"),
-        ("a:1/x b:1/x + a:1/y", "a:1 is listed in two pools: a node belongs to one"),
+        ("a:1/x +", "drives on both sides"),
+        ("+ a:1/x", "drives on both sides"),
+        ("a:1/x + + b:1/x", "drives on both sides"),
+        ("a:1/x b:1/x + a:1/y", "a:1 is listed in two pools"),
     ],
 )
-def test_what_pools_cannot_be(text: str, message: str) -> None:
+def test_invalid_pools_are_rejected(text: str, message: str) -> None:
     with pytest.raises(ConfigError, match=re.escape(message)):
         parse_volumes(text)
