@@ -16,7 +16,7 @@ def main(wanted: str) -> None:
             crash_twice(story, Point.parse(first), Point.parse(second), print)
         else:
             crash(story, Point.parse(first), print)
-        print("nothing wrong")
+        print("no violation")
         return
     for victim in (Victim.COORDINATOR, Victim.OTHER):
         print(f"{name}, {victim}:")
@@ -28,6 +28,6 @@ def main(wanted: str) -> None:
 if __name__ == "__main__":
     if len(sys.argv) != 2:
         sys.exit(
-            f"usage: python -m tests.crash STORY[@POINT[+POINT]]; stories: {', '.join(STORIES)}"
+            f"usage: python -m tests.crash SCENARIO[@POINT[+POINT]]; scenarios: {', '.join(STORIES)}"
         )
     main(sys.argv[1])

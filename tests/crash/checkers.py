@@ -48,7 +48,7 @@ class Seen:
             if known == state:
                 return name
         if isinstance(state, bytes):
-            return f"{len(state)} bytes that nobody wrote ({state[:12].hex()}…)"
+            return f"{len(state)} bytes that were never written ({state[:12].hex()}…)"
         return repr(state)
 
 
@@ -115,7 +115,7 @@ def registers_agree(world: CrashWorld) -> None:
                     remaining.append(f"{node.name}: {count} records name {data_id.hex()}: {data}")
             for data_id in drive.disk.files:
                 if data_id not in named:
-                    remaining.append(f"{node.name}: nobody names {data_id.hex()}")
+                    remaining.append(f"{node.name}: no record references {data_id.hex()}")
     for key, where in versions.items():
         (held, *others) = where
         if others or len(held) > 1 or (held and len(where[held]) != drives):
@@ -142,4 +142,4 @@ async def whole(world: CrashWorld) -> None:
     """Checks with a redundancy scan that every object has all its shards."""
     census = await world.census(world.lit()[0])
     lacking = [(short.key, sorted(short.missed)) for short in census.lacking]
-    assert census.whole, f"short of shards: {lacking}, objects by shards {dict(census.by_shards)}"
+    assert census.whole, f"missing shards: {lacking}, objects by shards {dict(census.by_shards)}"

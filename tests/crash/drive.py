@@ -55,7 +55,9 @@ class CrashDrive(MemoryDrive):
         )
         self._flushing = False
         self._unanswered: list[Callable[[], None]] = []
-        self._let_go: list[bytes] = []  # files whose last record was removed in an unflushed batch
+        self._unreferenced: list[
+            bytes
+        ] = []  # files whose last record was removed in an unflushed batch
 
     @property
     def unsynced(self) -> int:
@@ -82,7 +84,7 @@ class CrashDrive(MemoryDrive):
 
     def _write_out(self) -> None:
         self.catalog.write_out()
-        self._let_go += self.catalog.unlinks
+        self._unreferenced += self.catalog.unlinks
         self.catalog.unlinks = []
 
     def _end_batch(self, waits: bool) -> None:
@@ -101,18 +103,22 @@ class CrashDrive(MemoryDrive):
             return
         self._flushing = True
         answers, self._unanswered = self._unanswered, []
-        let_go, self._let_go = self._let_go, []
+        unreferenced, self._unreferenced = self._unreferenced, []
         asyncio.get_running_loop().call_later(
             SYNC_S,
             self._flushed,
             self.disk.engine.unsynced,
             self.catalog.written,
             answers,
-            let_go,
+            unreferenced,
         )
 
     def _flushed(
-        self, batches: int, written: int, answers: list[Callable[[], None]], let_go: list[bytes]
+        self,
+        batches: int,
+        written: int,
+        answers: list[Callable[[], None]],
+        unreferenced: list[bytes],
     ) -> None:
         if not self.running or not self.watch.before("flush", batches > 0):
             return
@@ -124,8 +130,8 @@ class CrashDrive(MemoryDrive):
             return
         for answer in answers:
             answer()
-        if let_go:
-            self._unlinks.add(let_go)()
+        if unreferenced:
+            self._unlinks.add(unreferenced)()
             asyncio.get_running_loop().call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._unlink_due)
         if self._unanswered:
             self._flush()
@@ -154,9 +160,9 @@ class CrashDrive(MemoryDrive):
         """Removes everything that has expired at wall clock time `now_s`."""
         self.housekeep(now_s)
         self.disk.engine.flush()
-        let_go, self._let_go = self._let_go, []
-        if let_go:
-            self._unlinks.add(let_go)()
+        unreferenced, self._unreferenced = self._unreferenced, []
+        if unreferenced:
+            self._unlinks.add(unreferenced)()
         for data_id in self._unlinks.due(all_of_them=True):
             if data_id not in self.stages:
                 self.disk.files.pop(data_id, None)
@@ -164,7 +170,7 @@ class CrashDrive(MemoryDrive):
     def leftovers(self) -> list[str]:
         """Describes everything that should not be on an idle drive."""
         catalog = self.catalog
-        found = [f"undecided write of {key!r}" for key in catalog.in_doubt]
+        found = [f"in-doubt write of {key!r}" for key in catalog.in_doubt]
         found += [f"staged file {data_id.hex()}" for data_id in catalog.staged]
         found += [f"half-written file {data_id.hex()}" for data_id in self.stages]
         found += [

@@ -8,28 +8,27 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable
 from dataclasses import dataclass
 from typing import Any
 from unittest import mock
 
 from node.errors import HoldfastError, Unavailable
 from tests.crash import checkers
-from tests.crash import story as _sizes
 from tests.crash.points import Back, Event, Point, Victim
-from tests.crash.story import Story
+from tests.crash.story import INLINE_SHARD_BYTES, PART_BYTES, STRIPE_BYTES, Story
 from tests.crash.world import COORDINATOR, OTHER, CrashWorld, Meter
 from tests.fakes.in_process_cluster import REQUEST_TIMEOUT_S, NodePoweredOff, simulate_with
 
 QUIET_S = 5.0  # until the preparation is finished and durable
 TAIL_S = 1.5  # covers the work after the response, including the last lazy flush
 _SIZES = {
-    "node.objects.multipart.MIN_PART_BYTES": _sizes.PART_BYTES,
-    "node.shards.body_writer.STRIPE_DATA_BYTES": _sizes.STRIPE_BYTES,
-    "node.shards.body_writer.INLINE_SHARD_BYTES": _sizes.INLINE_SHARD_BYTES,
+    "node.objects.multipart.MIN_PART_BYTES": PART_BYTES,
+    "node.shards.body_writer.STRIPE_DATA_BYTES": STRIPE_BYTES,
+    "node.shards.body_writer.INLINE_SHARD_BYTES": INLINE_SHARD_BYTES,
     "node.drives.gate.DRIVE_STATE_CHECK_S": 30.0,  # no scenario tests drive health checks
 }
-PATIENCE_S = 5.0  # for reads while nodes are offline
+READ_TIMEOUT_S = 5.0  # for reads while nodes are offline
 SETTLED_S = 11.0  # until every unrefreshed lease has expired
 
 
@@ -39,7 +38,7 @@ class Outcome:
 
     acknowledged: bool = False
     promised: str = "new"
-    dark: bool = False
+    node_lost: bool = False
     error: Exception | None = None
     took_s: float = 0.0
 
@@ -56,7 +55,7 @@ async def act(world: CrashWorld, story: Story) -> Outcome:
         outcome.acknowledged = True
         outcome.promised = promised or "new"
     except NodePoweredOff:
-        outcome.dark = True
+        outcome.node_lost = True
     except HoldfastError as error:
         outcome.error = error
     outcome.took_s = world.clock.monotonic() - began
@@ -73,7 +72,7 @@ async def play(world: CrashWorld, story: Story, meter: Meter) -> Outcome:
     await asyncio.sleep(TAIL_S)
     if meter.point is None:
         meter.counting = False
-    world.trace(f"the client got {_told(outcome)}")
+    world.trace(f"client result: {_describe(outcome)}")
     return outcome
 
 
@@ -89,7 +88,7 @@ async def check(
     if seen is None:
         seen = _expected(story, point, outcome)
     if point is not None and point.back is Back.LATE and world.lit():
-        await checkers.look(world, story, seen, "at the first look")
+        await checkers.look(world, story, seen, "before the restart")
     if story.retry is not None and not outcome.acknowledged:
         if not world.lit():
             await world.all_on()
@@ -125,17 +124,17 @@ def _expected(
         return checkers.Seen(story, may_be, f"{outcome.promised} was acknowledged")
     if not two and (point is None or point.victim is Victim.OTHER):
         raise AssertionError(
-            f"the request failed though its node was well: {outcome.error!r}"
+            f"the request failed although its node was healthy: {outcome.error!r}"
         ) from outcome.error
     if outcome.error is not None and not isinstance(outcome.error, Unavailable):
-        raise AssertionError(f"the client was told {outcome.error!r}") from outcome.error
-    return checkers.Seen(story, story.states.values(), "nobody knows the outcome")
+        raise AssertionError(f"unexpected error: {outcome.error!r}") from outcome.error
+    return checkers.Seen(story, story.states.values(), "the outcome is unknown")
 
 
-def _told(outcome: Outcome) -> str:
+def _describe(outcome: Outcome) -> str:
     if outcome.acknowledged:
-        return f"its answer after {outcome.took_s:.3f} s"
-    return "no answer" if outcome.dark else f"{outcome.error!r} after {outcome.took_s:.1f} s"
+        return f"acknowledged after {outcome.took_s:.3f} s"
+    return "no response" if outcome.node_lost else f"{outcome.error!r} after {outcome.took_s:.1f} s"
 
 
 def events_of(story: Story, victim: Victim) -> list[Event]:
@@ -146,7 +145,7 @@ def events_of(story: Story, victim: Victim) -> list[Event]:
         meter = Meter(world, metered(victim))
         outcome = await play(world, story, meter)
         if not outcome.acknowledged:
-            raise AssertionError("the story fails by itself") from outcome.error
+            raise AssertionError("the scenario fails without faults") from outcome.error
         found.extend(meter.events)
 
     _simulate(run, story)
@@ -161,13 +160,13 @@ def crash(story: Story, point: Point | None, trace: Any = None) -> None:
             world.trace = trace
         meter = Meter(world, COORDINATOR if point is None else metered(point.victim), point)
         outcome = await play(world, story, meter)
-        assert point is None or meter.cut, "the story has no such point"
+        assert point is None or meter.cut, "the scenario has no such point"
         await check(world, story, point, outcome)
 
     try:
         _simulate(run, story)
     except BaseException as error:
-        error.add_note(f"again: python -m tests.crash {story.name}@{point}")
+        error.add_note(f"replay: python -m tests.crash {story.name}@{point}")
         raise
 
 
@@ -187,7 +186,7 @@ def crash_twice(story: Story, first: Point, second: Point, trace: Any = None) ->
         world.meters.append(other)
         meter.on_cut = lambda: setattr(other, "counting", True)
         outcome = await play(world, story, meter)
-        assert meter.cut, "the story has no such point"
+        assert meter.cut, "the scenario has no such point"
         seen = _expected(story, first, outcome, two=True)
         if first.back is Back.EARLY:
             await _tolerant(world.all_on())
@@ -204,12 +203,12 @@ def crash_twice(story: Story, first: Point, second: Point, trace: Any = None) ->
     try:
         _simulate(run, story)
     except BaseException as error:
-        error.add_note(f"again: python -m tests.crash {story.name}@{first}+{second}")
+        error.add_note(f"replay: python -m tests.crash {story.name}@{first}+{second}")
         raise
 
 
 async def _look_once(world: CrashWorld, story: Story, seen: checkers.Seen, number: int) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(READ_TIMEOUT_S):
         seen.add(await story.look(world, number), f"node {number}, between two power-offs,")
 
 
@@ -223,25 +222,6 @@ async def _tolerant(work: Awaitable[object]) -> None:
         task = asyncio.current_task()
         if task is None or task.cancelling():
             raise
-
-
-def failures_of_pairs(story: Story, pairs: Iterable[tuple[Point, Point]]) -> list[str]:
-    return _complaints(lambda pair: crash_twice(story, *pair), pairs)
-
-
-def failures(story: Story, points: Iterable[Point]) -> list[str]:
-    """Runs every point and returns a description of each failure."""
-    return _complaints(lambda point: crash(story, point), points)
-
-
-def _complaints(run: Callable[[Any], None], cases: Iterable[Any]) -> list[str]:
-    found = []
-    for case in cases:
-        try:
-            run(case)
-        except Exception as error:
-            found.append(f"{type(error).__name__}: {error}\n  " + "\n  ".join(error.__notes__))
-    return found
 
 
 def _simulate(run: Any, story: Story) -> None:

@@ -32,6 +32,8 @@ from tests.crash.story import SMALL_NEW, SMALL_OLD, Story, object_seen
 from tests.crash.world import COORDINATOR, OTHER, CrashWorld
 from tests.fakes.in_process_cluster import NodeProcess, content
 
+pytestmark = pytest.mark.system
+
 
 def moment(label: str, victim: Victim, name: str = "put-inline", nth: int = 0) -> Point:
     """Returns the point just before the `nth` event whose label starts with `label`."""
@@ -40,7 +42,7 @@ def moment(label: str, victim: Victim, name: str = "put-inline", nth: int = 0) -
     return Point(victim, event.kind, event.k, When.BEFORE, Unsynced.LOST, Back.LATE)
 
 
-def complaint(story: Story, point: Point | None) -> str:
+def failure_of(story: Story, point: Point | None) -> str:
     with pytest.raises(Exception) as caught:
         crash(story, point)
     return f"{type(caught.value).__name__}: {caught.value}"
@@ -51,7 +53,7 @@ def test_detects_acknowledgement_before_sync(monkeypatch: pytest.MonkeyPatch) ->
     crash(story, point)
     commit = KeyOps.commit
     monkeypatch.setattr(KeyOps, "commit", lambda self, op: (commit(self, op)[0], False))
-    assert "shows old, not one of ['new']: new was acknowledged" in complaint(story, point)
+    assert "shows old, not one of ['new']: new was acknowledged" in failure_of(story, point)
 
 
 def late_commits(world: CrashWorld, number: int) -> Callable[[], None]:
@@ -69,12 +71,12 @@ def late_commits(world: CrashWorld, number: int) -> Callable[[], None]:
 
     world.deliver = hold  # type: ignore[method-assign]
 
-    def let_go() -> None:
+    def release() -> None:
         world.deliver = deliver  # type: ignore[method-assign]
         for *message, _expired in held:
             deliver(*message, world.clock.monotonic() + 3.0)
 
-    return let_go
+    return release
 
 
 async def _a_commit_is_on_its_way(world: CrashWorld) -> None:
@@ -84,7 +86,7 @@ async def _a_commit_is_on_its_way(world: CrashWorld) -> None:
     """
     await world.bucket()
     await world.put("k", SMALL_OLD)
-    world.notes["let go"] = late_commits(world, OTHER)
+    world.notes["release"] = late_commits(world, OTHER)
     own = world.disks[world.names[OTHER - 1]]
     for disk in own:
         disk.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Commit) else None
@@ -96,7 +98,7 @@ async def _a_commit_is_on_its_way(world: CrashWorld) -> None:
 
 async def _put_then_it_arrives(world: CrashWorld) -> None:
     await world.put("k", SMALL_NEW, at=COORDINATOR)
-    world.notes["let go"]()
+    world.notes["release"]()
     await asyncio.sleep(1.0)
 
 
@@ -110,7 +112,7 @@ def test_detects_missing_base_check(monkeypatch: pytest.MonkeyPatch) -> None:
     )
     crash(story, None)
     monkeypatch.setattr(reg, "commit", _accept_anything)
-    assert "not one of ['new']: new was acknowledged" in complaint(story, None)
+    assert "not one of ['new']: new was acknowledged" in failure_of(story, None)
 
 
 def _accept_anything(
@@ -152,27 +154,27 @@ def test_detects_read_of_an_in_doubt_version(monkeypatch: pytest.MonkeyPatch) ->
         return verdict
 
     monkeypatch.setattr("node.quorum.lookup.evaluate_responses", believe)
-    assert "shows old, not one of ['new']" in complaint(HALF_DELETED, None)
+    assert "shows old, not one of ['new']" in failure_of(HALF_DELETED, None)
 
 
 def test_detects_missing_resolution(monkeypatch: pytest.MonkeyPatch) -> None:
     async def refuse(*_: object) -> None:
-        raise Undecided("nobody settles anything")
+        raise Undecided("resolution is disabled")
 
     monkeypatch.setattr(Lookup, "resolve", refuse)
-    assert "nobody settles anything" in complaint(HALF_DELETED, None)
+    assert "resolution is disabled" in failure_of(HALF_DELETED, None)
 
 
 def test_detects_a_state_that_reverts() -> None:
     story = STORIES["put-inline"]
-    seen = checkers.Seen(story, story.states.values(), "nobody knows")
+    seen = checkers.Seen(story, story.states.values(), "unknown outcome")
     seen.add(None, "node 1")
     seen.add(SMALL_NEW, "node 2")
     with pytest.raises(AssertionError, match="node 2 showed new, node 3 shows old"):
         seen.add(None, "node 3")
-    with pytest.raises(AssertionError, match="bytes that nobody wrote"):
+    with pytest.raises(AssertionError, match="bytes that were never written"):
         seen.add(SMALL_NEW[:-1] + b"!", "node 4")
-    final = checkers.Seen(story, story.states.values(), "nobody knows")
+    final = checkers.Seen(story, story.states.values(), "unknown outcome")
     final.add(None, "node 1")
     final.final = True
     with pytest.raises(AssertionError, match="then gone"):
@@ -187,7 +189,7 @@ def test_detects_listing_of_an_in_doubt_version(monkeypatch: pytest.MonkeyPatch)
         return entry if entry.kind == Kind.OBJECT else None
 
     monkeypatch.setattr(Lister, "resolved", believe)
-    assert "disagree" in complaint(story, point)
+    assert "disagree" in failure_of(story, point)
 
 
 def acting(act: Callable[[CrashWorld], Awaitable[Any]], name: str = "put-inline") -> Story:
@@ -203,7 +205,7 @@ def acting(act: Callable[[CrashWorld], Awaitable[Any]], name: str = "put-inline"
 
 def test_detects_a_late_response() -> None:
     story = acting(lambda world: asyncio.sleep(100.0))
-    assert "the request took 100" in complaint(story, None)
+    assert "the request took 100" in failure_of(story, None)
 
 
 def test_detects_a_leaked_lock() -> None:
@@ -214,19 +216,19 @@ def test_detects_a_leaked_lock() -> None:
             lambda o, d: service.acquire(("object:bucket/other",), LockMode.WRITE, d, "object"),
         )
 
-    assert "still locks ['object:bucket/other']" in complaint(acting(lock), None)
+    assert "still locks ['object:bucket/other']" in failure_of(acting(lock), None)
 
 
 def test_detects_a_leaked_buffer() -> None:
     async def keep(world: CrashWorld) -> None:
         assert world.node(3).arena.try_alloc(4096) is not None
 
-    assert "bytes of buffers" in complaint(acting(keep), None)
+    assert "bytes of buffers" in failure_of(acting(keep), None)
 
 
 def test_detects_leftover_staged_files(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Catalog, "drop_staged", lambda self, data_id: None)
-    assert "staged file" in complaint(STORIES["put-large"], None)
+    assert "staged file" in failure_of(STORIES["put-large"], None)
 
 
 def test_detects_leftover_partial_files(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -234,17 +236,17 @@ def test_detects_leftover_partial_files(monkeypatch: pytest.MonkeyPatch) -> None
     crash(story, point)
     monkeypatch.setattr(ShardReceiver, "abort", lambda self: None)
     monkeypatch.setattr(CrashDrive, "housekeep", lambda self, now_s: None)
-    assert "half-written file" in complaint(story, point)
+    assert "half-written file" in failure_of(story, point)
 
 
 def test_detects_lost_commit_notifications(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(KeyOps, "decided", lambda self, op: (drive_ops.Done(), False))
-    assert "repair does not end" in complaint(STORIES["put-inline"], None)
+    assert "repair does not finish" in failure_of(STORIES["put-inline"], None)
 
 
 def test_detects_leftover_old_versions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reg, "decided", lambda register, epoch: (register, ()))
-    assert "is held as" in complaint(STORIES["overwrite-inline"], None)
+    assert "is held as" in failure_of(STORIES["overwrite-inline"], None)
 
 
 def test_detects_leftover_parts(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -252,23 +254,23 @@ def test_detects_leftover_parts(monkeypatch: pytest.MonkeyPatch) -> None:
         return True
 
     monkeypatch.setattr(UploadRecords, "clean_up_parts", nothing)
-    assert "an upload that has ended left" in complaint(STORIES["complete"], None)
+    assert "an upload that has ended left" in failure_of(STORIES["complete"], None)
 
 
 def test_detects_missing_shards(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def say_so(
+    async def claim_success(
         self: KeyRepairer, view: Any, key: bytes, missed: Any, **_: Any
     ) -> RepairResult:
         return RepairResult(frozenset(missed), frozenset())
 
-    monkeypatch.setattr(KeyRepairer, "repair", say_so)
-    assert "short of shards" in complaint(STORIES["repair"], None)
+    monkeypatch.setattr(KeyRepairer, "repair", claim_success)
+    assert "missing shards" in failure_of(STORIES["repair"], None)
 
 
 def test_detects_failure_caused_by_another_node() -> None:
     async def fail(world: CrashWorld) -> None:
-        raise OutcomeUnknown("and its own node was well")
+        raise OutcomeUnknown("injected")
 
     point = moment("COMMIT answer", Victim.OTHER)
     crash(STORIES["put-inline"], point)
-    assert "the request failed though its node was well" in complaint(acting(fail), point)
+    assert "the request failed although its node was healthy" in failure_of(acting(fail), point)

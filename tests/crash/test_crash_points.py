@@ -1,48 +1,58 @@
-"""Every story, with the power cut at every moment of it, on the coordinator and on another node.
+"""Cuts the power at every moment of every scenario, on the coordinator and on another node.
 
-A failure names its story and point; `python -m tests.crash STORY@POINT` plays it again and tells what happens.
+A failure names its scenario and point, and `python -m tests.crash SCENARIO@POINT` replays it.
 """
 
 from __future__ import annotations
 
 import random
+from collections.abc import Iterable
 
 import pytest
 
-from tests.crash.fleet import crash_all, crash_all_twice
 from tests.crash.points import Back, Point, Unsynced, Victim, distinct, every, pairs, thinned
-from tests.crash.run import crash, events_of
+from tests.crash.run import crash, crash_twice, events_of
 from tests.crash.stories import STORIES
 
+pytestmark = pytest.mark.timeout(600)
+
+MAIN_WRITES = {"put-inline", "put-large", "overwrite-inline", "delete", "complete"}
 VICTIMS = (Victim.COORDINATOR, Victim.OTHER)
-# A client repeats itself only where its own node died.
+# A client retries only if its own node failed.
 PAIRS = [
-    (name, victim)
+    pytest.param(name, victim, marks=() if name in MAIN_WRITES else pytest.mark.system)
     for name, story in STORIES.items()
     for victim in VICTIMS
     if victim is Victim.COORDINATOR or story.retry is None
 ]
 
 
-def _complain(failures: list[str], points: int) -> None:
-    shown = "\n\n".join(failures[:5])
-    assert not failures, f"{len(failures)} of {points} runs failed, the first:\n\n{shown}"
+def crash_at_each(name: str, runs: Iterable[Point | tuple[Point, Point]]) -> None:
+    """Runs the scenario for each point or pair of points, and reports all failures together."""
+    failures = []
+    for points in runs:
+        try:
+            if isinstance(points, Point):
+                crash(STORIES[name], points)
+            else:
+                crash_twice(STORIES[name], *points)
+        except Exception as error:
+            failures.append(f"{type(error).__name__}: {error}\n  " + "\n  ".join(error.__notes__))
+    assert not failures, f"{len(failures)} runs failed:\n\n" + "\n\n".join(failures[:5])
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize(("name", "victim"), PAIRS)
 def test_power_off_at_every_moment(name: str, victim: Victim) -> None:
     points = list(thinned(distinct(victim, events_of(STORIES[name], victim))))
     assert len(points) >= 4
-    _complain(crash_all(name, points), len(points))
+    crash_at_each(name, points)
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.system
 @pytest.mark.parametrize("name", STORIES)
 def test_all_nodes_off_at_moments_of_the_coordinator(name: str) -> None:
-    """Each tenth moment here, so that a commit, an answer and a flag are among them."""
-    points = list(distinct(Victim.ALL, events_of(STORIES[name], Victim.ALL)))[1::9]
-    _complain(crash_all(name, points), len(points))
+    """Every ninth point is enough to include a commit, a response and a commit notification."""
+    crash_at_each(name, list(distinct(Victim.ALL, events_of(STORIES[name], Victim.ALL)))[1::9])
 
 
 @pytest.mark.full
@@ -50,32 +60,31 @@ def test_all_nodes_off_at_moments_of_the_coordinator(name: str) -> None:
 @pytest.mark.parametrize("victim", Victim)
 @pytest.mark.parametrize("name", STORIES)
 def test_power_off_at_every_moment_with_every_outcome(name: str, victim: Victim) -> None:
-    """And both returns."""
-    points = list(every(victim, events_of(STORIES[name], victim)))
-    _complain(crash_all(name, points), len(points))
+    crash_at_each(name, every(victim, events_of(STORIES[name], victim)))
 
 
-def _two(name: str, seed: int, count: int) -> None:
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("seed", "count"),
+    [(1, 4), pytest.param(2, 400, marks=(pytest.mark.full, pytest.mark.timeout(7200)))],
+)
+@pytest.mark.parametrize("name", STORIES)
+def test_two_power_offs(name: str, seed: int, count: int) -> None:
     rng = random.Random(f"{name} {seed}")
-    drawn = list(pairs(events_of(STORIES[name], Victim.COORDINATOR), rng, count))
-    _complain(crash_all_twice(name, drawn), len(drawn))
+    crash_at_each(name, pairs(events_of(STORIES[name], Victim.COORDINATOR), rng, count))
 
 
-@pytest.mark.timeout(600)
-@pytest.mark.parametrize("name", STORIES)
-def test_two_power_offs(name: str) -> None:
-    _two(name, 1, 4)
+def test_patched_sizes_take_effect() -> None:
+    """Otherwise the "large" scenarios would silently test inline objects or a single stripe."""
+    assert MAIN_WRITES.issubset(STORIES)
+    for name, stripes in (("put-inline", 0), ("put-large", 2)):
+        labels = [event.label for event in events_of(STORIES[name], Victim.COORDINATOR)]
+        assert labels.count("StageWrite on drive 1") == stripes, labels
 
 
-@pytest.mark.full
-@pytest.mark.timeout(7200)
-@pytest.mark.parametrize("name", STORIES)
-def test_many_times_two_power_offs(name: str) -> None:
-    _two(name, 2, 400)
-
-
+@pytest.mark.system
 @pytest.mark.parametrize("name", ["put-inline", "complete", "identity"])
-def test_the_numbers_are_the_same_in_every_run(name: str) -> None:
+def test_event_numbers_are_the_same_in_every_run(name: str) -> None:
     for victim in VICTIMS:
         first, second = (events_of(STORIES[name], victim) for _ in range(2))
         assert first == second
@@ -84,7 +93,8 @@ def test_the_numbers_are_the_same_in_every_run(name: str) -> None:
             assert numbers == list(range(1, len(numbers) + 1))
 
 
-def test_of_each_moment_one_point_is_left_and_every_outcome_meets_every_return() -> None:
+@pytest.mark.system
+def test_thinning_keeps_every_moment_and_every_outcome_with_every_restart() -> None:
     points = list(distinct(Victim.COORDINATOR, events_of(STORIES["put-large"], Victim.COORDINATOR)))
     left = list(thinned(points))
     assert len(left) == len(points) // 2
@@ -94,6 +104,7 @@ def test_of_each_moment_one_point_is_left_and_every_outcome_meets_every_return()
     assert len(lost) == 4
 
 
+@pytest.mark.system
 def test_a_point_is_replayed_from_its_text() -> None:
     events = events_of(STORIES["put-inline"], Victim.OTHER)
     for point in every(Victim.OTHER, events[:3]):
@@ -102,9 +113,9 @@ def test_a_point_is_replayed_from_its_text() -> None:
     point = Point.parse(f"other:drive:{commit.k}:after:torn:late")
     assert (point.unsynced, point.back) == (Unsynced.TORN, Back.LATE)
     runs: list[list[str]] = [[], []]
-    for told in runs:
-        crash(STORIES["put-inline"], point, told.append)
+    for trace in runs:
+        crash(STORIES["put-inline"], point, trace.append)
     assert runs[0] == runs[1]
     off, answer, on = runs[0]
-    assert (off, on) == ("power goes: node1:9002", "power is back: node1:9002")
-    assert answer.startswith("the client got its answer")
+    assert (off, on) == ("power off: node1:9002", "power on: node1:9002")
+    assert answer.startswith("client result: acknowledged")

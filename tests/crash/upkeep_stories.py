@@ -114,7 +114,7 @@ def _half_written(data: bytes, reached: int, nodes: tuple[int, ...]) -> Step:
         except OutcomeUnknown:
             pass
         else:
-            raise AssertionError("nobody may have told the coordinator")
+            raise AssertionError("the outcome must be unknown")
         world.lose = lambda sender, target, what: False
         for disk in disks:
             disk.refuse = lambda op: None
@@ -128,7 +128,7 @@ async def _read(world: CrashWorld) -> str:
     return "old" if seen == SMALL_OLD else "new"
 
 
-async def _settle(world: CrashWorld) -> str:
+async def _resolve(world: CrashWorld) -> str:
     """Runs the coordinator's resolver job until its drives have no in-doubt writes."""
     node = world.node(COORDINATOR)
     for _ in range(30):
@@ -139,12 +139,12 @@ async def _settle(world: CrashWorld) -> str:
     return await _read(world)
 
 
-FILLED_KEYS = {"large": LARGE_OLD, "small": SMALL_OLD}
+REBUILT_KEYS = {"large": LARGE_OLD, "small": SMALL_OLD}
 
 
 async def _replace_a_drive(world: CrashWorld) -> None:
     await world.bucket()
-    for key, data in FILLED_KEYS.items():
+    for key, data in REBUILT_KEYS.items():
         await world.put(key, data, at=4)
     await world.put("gone", SMALL_OLD, at=4)
     await world.delete("gone", at=3)
@@ -154,22 +154,22 @@ async def _replace_a_drive(world: CrashWorld) -> None:
     await world.replace(COORDINATOR, 1)
 
 
-async def _fill(world: CrashWorld) -> None:
+async def _rebuild(world: CrashWorld) -> None:
     node = world.node(COORDINATOR)
     for _ in range(15):  # a failed run is retried
         await world.on(COORDINATOR, lambda o, d: node.engine.rebuilder.run_once())
         if not node.drives[1].catalog.rebuilding:
             return
         await asyncio.sleep(3.0)
-    raise AssertionError(f"the drive is not filled: {node.engine.rebuilder.walks}")
+    raise AssertionError(f"the drive is not rebuilt: {node.engine.rebuilder.walks}")
 
 
-async def _filled_seen(world: CrashWorld, at: int) -> Hashable:
-    seen = [await object_seen(world, at, key) for key in (*FILLED_KEYS, "gone")]
+async def _rebuilt_seen(world: CrashWorld, at: int) -> Hashable:
+    seen = [await object_seen(world, at, key) for key in (*REBUILT_KEYS, "gone")]
     return tuple(seen)
 
 
-_FILLED = (*FILLED_KEYS.values(), None)
+_REBUILT = (*REBUILT_KEYS.values(), None)
 
 
 async def _delete_and_wait(world: CrashWorld) -> None:
@@ -225,23 +225,23 @@ UPKEEP_STORIES = [
         states={"old": LARGE_OLD, "new": LARGE_OLD},
     ),
     Story(
-        name="settle-forward",
+        name="resolve-forward",
         prepare=_half_written(LARGE_NEW, 8, (OTHER, 4)),
         act=_read,
         look=object_seen,
         states={"old": SMALL_OLD, "new": LARGE_NEW},
     ),
     Story(
-        name="settle-back",
+        name="resolve-back",
         prepare=_half_written(SMALL_NEW, 3, (OTHER,)),
         act=_read,
         look=object_seen,
         states={"old": SMALL_OLD, "new": SMALL_NEW},
     ),
     Story(
-        name="settle-by-job",
+        name="resolve-by-job",
         prepare=_half_written(LARGE_NEW, 8, (COORDINATOR, 4)),
-        act=_settle,
+        act=_resolve,
         look=object_seen,
         states={"old": SMALL_OLD, "new": LARGE_NEW},
     ),
@@ -254,10 +254,10 @@ UPKEEP_STORIES = [
         last=_collected,
     ),
     Story(
-        name="fill",
+        name="rebuild",
         prepare=_replace_a_drive,
-        act=_fill,
-        look=_filled_seen,
-        states={"old": _FILLED, "new": _FILLED},
+        act=_rebuild,
+        look=_rebuilt_seen,
+        states={"old": _REBUILT, "new": _REBUILT},
     ),
 ]

@@ -187,12 +187,12 @@ class CrashWorld(InProcessCluster):
     def cut_power(self, number: int, point: Point) -> None:
         self._fate = (point.unsynced, random.Random(zlib.crc32(str(point).encode())))
         victims = range(1, len(self.names) + 1) if point.victim is Victim.ALL else (number,)
-        self.trace(f"power goes: {', '.join(self.names[n - 1] for n in victims)}")
+        self.trace(f"power off: {', '.join(self.names[n - 1] for n in victims)}")
         for victim in victims:
             if self.node(victim).process.alive:
                 self.power_off(victim)
 
-    def dark(self) -> list[int]:
+    def offline(self) -> list[int]:
         return [n for n in range(1, len(self.names) + 1) if not self.node(n).process.alive]
 
     def lit(self) -> list[int]:
@@ -200,10 +200,10 @@ class CrashWorld(InProcessCluster):
 
     async def all_on(self) -> None:
         """Starts all offline nodes concurrently, because lock servers recover together."""
-        dark = self.dark()
-        if dark:
-            self.trace(f"power is back: {', '.join(self.names[n - 1] for n in dark)}")
-            await asyncio.gather(*(self.power_on(number) for number in dark))
+        offline = self.offline()
+        if offline:
+            self.trace(f"power on: {', '.join(self.names[n - 1] for n in offline)}")
+            await asyncio.gather(*(self.power_on(number) for number in offline))
 
     async def mend(self, rounds: int = 60) -> None:
         """Runs resolution, repair and rebuild on every node until no work is left."""
@@ -212,7 +212,7 @@ class CrashWorld(InProcessCluster):
                 await self.spawn(node.process, node.engine.resolver.round())
                 await self.spawn(node.process, node.engine.repairs.round())
                 await self.spawn(node.process, node.engine.rebuilder.run_once())
-            if not any(self.pending()) and not self.filling():
+            if not any(self.pending()) and not self.rebuilding():
                 return
             await asyncio.sleep(2.0)
         errors = {
@@ -222,7 +222,7 @@ class CrashWorld(InProcessCluster):
             )
             for node in self.up()
         }
-        raise AssertionError(f"repair does not end: {self.pending()}, {errors}")
+        raise AssertionError(f"repair does not finish: {self.pending()}, {errors}")
 
     async def sweep_uploads(self) -> None:
         """Runs the upload sweep on every node, twice because it works in pages."""
@@ -231,7 +231,7 @@ class CrashWorld(InProcessCluster):
             await self.spawn(node.process, node.engine.upload_sweep.round(deadline=deadline))
         await self.mend()
 
-    def filling(self) -> bool:
+    def rebuilding(self) -> bool:
         return any(drive.catalog.rebuilding for node in self.up() for drive in node.drives)
 
     def age(self) -> None:
@@ -242,10 +242,10 @@ class CrashWorld(InProcessCluster):
                 drive.age(later)
 
 
-async def settled(work: Callable[[], Any], *, bound_s: float = 40.0) -> Any:
+async def settled(work: Callable[[], Any], *, timeout_s: float = 40.0) -> Any:
     """Returns the result of `work`, retrying after 503 as a client does."""
     loop = asyncio.get_running_loop()
-    until = loop.time() + bound_s
+    until = loop.time() + timeout_s
     while True:
         try:
             return await work()

@@ -22,14 +22,14 @@ HORIZON, BEGINNING = 100, 150
 ABSENT, TOMBSTONE = 0, -1  # register values; clients see both as 0
 
 RULES = {
-    "freeze": "a write that finds nothing at home fences the former home before it goes on",
-    "fence_home": "who acts on finding nothing at home fences it up to the base before it commits",
-    "see_newer": "who meets a top of a newer revision begins again under it",
+    "freeze": "a write that finds nothing at home fences the former home first",
+    "fence_home": "an operation that finds nothing at home fences it up to the base before it commits",
+    "see_newer": "an operation that meets a top of a newer revision begins again under it",
     "look_again": "nothing in either home: look at home once more",
-    "above_copies": "the new home's epochs lie above all of the former one's clean-up",
+    "above_copies": "the new home's epochs are above all of the former one's clean-up",
     "mover_sees_deletes": "a copy is made only where the new home has nothing, not even a tombstone",
     "keep_tombstones": "a tombstone at home stays while the former home may hold the key",
-    "wait_for_old": "the change ends only when no operation of an older revision is under way",
+    "wait_for_old": "the change ends only when no operation of an older revision is in progress",
 }
 
 
@@ -307,16 +307,16 @@ class Model:
         while queue and len(before) < limit:
             state = queue.popleft()
             for what, after in self.successors(state):
-                after = self._judged(after)
+                after = self._checked(after)
                 if after in before:
                     continue
                 before[after] = (state, what)
                 if not after.spec or self._disagrees(after):
-                    return len(before), self._story(before, after)
+                    return len(before), self._trace(before, after)
                 queue.append(after)
         return len(before), None
 
-    def _judged(self, state: State) -> State:
+    def _checked(self, state: State) -> State:
         state = linearized(state)
         kept = frozenset(
             (value, results)
@@ -340,12 +340,12 @@ class Model:
         return max(newest.value, 0) != read
 
     @staticmethod
-    def _story(before: dict, state: State) -> list[str]:
-        story = []
+    def _trace(before: dict, state: State) -> list[str]:
+        trace = []
         while (step := before[state]) is not None:
             state, what = step
-            story.append(what)
-        return story[::-1]
+            trace.append(what)
+        return trace[::-1]
 
 
 def put(value: int) -> Op:
@@ -383,10 +383,10 @@ def check(without: str = "", limit: int = 200_000) -> tuple[int, str, list[str] 
     for name, (ops, start) in RUNS.items():
         if shown and name != shown:
             continue
-        seen, story = Model(ops, start, without).search(limit)
+        seen, trace = Model(ops, start, without).search(limit)
         states += seen
-        if story is not None:
-            return states, name, story
+        if trace is not None:
+            return states, name, trace
     return states, "", None
 
 
@@ -394,16 +394,16 @@ def main() -> int:
     wrong = 0
     for rule in ("", *RULES):
         began = time.perf_counter()
-        states, run, story = check(rule)
-        expected = (story is not None) == bool(rule)
+        states, run, trace = check(rule)
+        expected = (trace is not None) == bool(rule)
         wrong += not expected
         title = f"without: {RULES[rule]}" if rule else "all rules"
-        found = f"{run}, {len(story)} steps" if story else "holds"
+        found = f"{run}, {len(trace)} steps" if trace else "holds"
         print(
             f"{'  ' if expected else '!!'} {title}: {found} ({states:,} states, {time.perf_counter() - began:.1f} s)"
         )
-        if (story and "--trace" in sys.argv) or (story and not expected):
-            print("     " + "\n     ".join(story))
+        if (trace and "--trace" in sys.argv) or (trace and not expected):
+            print("     " + "\n     ".join(trace))
     return 1 if wrong else 0
 
 

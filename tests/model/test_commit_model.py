@@ -67,14 +67,14 @@ def test_duplicate_commit_does_not_prove_the_write_aborted(taken_once: int) -> N
         assert why == "a decided write is written again"
 
 
-@pytest.mark.parametrize("says_so", [0, 1])
-def test_refusal_by_a_restarted_drive_is_no_proof(says_so: int) -> None:
+@pytest.mark.parametrize("admits", [0, 1])
+def test_refusal_by_a_restarted_drive_is_no_proof(admits: int) -> None:
     """Follows the same trace with a drive that restarted before the delayed commit arrived."""
-    rules = dict(FIXED, forgot_says_so=says_so)
+    rules = dict(FIXED, admits_forgetting=admits)
     ops = ("guess", "settle", "guess")
     model = Model(n=3, k=1, w=2, ops=ops, rules=rules, attempts=2, blinks=0, copies=1, forgets=1)
     taken, why = model.follow(TAKEN_TWICE)
-    if says_so:
+    if admits:
         assert why is None and taken == len(TAKEN_TWICE) - 2, "the second no is a perhaps"
     else:
         assert why == "a decided write is written again"

@@ -11,19 +11,19 @@ FOUND_WITHIN = 40_000
 
 
 def test_relocation_is_linearizable() -> None:
-    states, run, story = check(limit=1_500)
-    assert story is None, "\n".join([run, *(story or ())])
+    states, run, trace = check(limit=1_500)
+    assert trace is None, "\n".join([run, *(trace or ())])
     assert states > 5_000
 
 
 @pytest.mark.parametrize("rule", RULES)
 def test_without_the_rule_a_counterexample_is_found(rule: str) -> None:
-    _, _, story = check(rule, limit=FOUND_WITHIN)
-    assert story is not None and len(story) >= 5, RULES[rule]
+    _, _, trace = check(rule, limit=FOUND_WITHIN)
+    assert trace is not None and len(trace) >= 5, RULES[rule]
 
 
 @pytest.mark.full
 @pytest.mark.timeout(900)
 def test_relocation_is_linearizable_in_the_complete_search() -> None:
-    _, run, story = check()
-    assert story is None, "\n".join([run, *(story or ())])
+    _, run, trace = check()
+    assert trace is None, "\n".join([run, *(trace or ())])

@@ -16,16 +16,16 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 RULES = {
-    "hears_all": "drives open when every node has spoken that is not known to be dead (without: a quorum is enough)",
-    "asks_anew": "when one dies that has not spoken, all others speak again: it may have told them",
-    "both_ways": "who asks another tells it what it remembers",
-    "passed_on": "who learns that a drive had come further than its node says tells that node before opening its own",
-    "heard_later": "what is said after the opening counts as well",
-    "own_opening": "judged by what the drive knew when it was opened, not by what it has written since",
+    "waits_for_all": "drives open only after every online node has responded (without: a quorum is enough)",
+    "queries_again": "if a node fails before responding, all others are queried again, as it may have informed them",
+    "both_ways": "a query also carries the sender's watermark",
+    "passed_on": "a node that learns a higher watermark informs the drive's node before opening its own drives",
+    "late_reports": "watermarks that arrive after the opening also count",
+    "own_opening": "the comparison uses the drive's number at opening, not its current one",
 }
 
 
-class Surprise(Exception):
+class Violation(Exception):
     """An invariant does not hold."""
 
 
@@ -44,7 +44,7 @@ class Node(NamedTuple):
     open: bool = True
     memory: int = 0
     stored: int = 0
-    heard: frozenset[int] = frozenset()  # peers that responded since its start
+    replied: frozenset[int] = frozenset()  # peers that responded since its start
 
 
 @dataclass(frozen=True)
@@ -57,7 +57,7 @@ class Model:
 
     def start(self):
         everyone = frozenset(range(self.nodes))
-        return Drive(), (Node(heard=everyone),) * self.nodes, self.copies, self.power_offs
+        return Drive(), (Node(replied=everyone),) * self.nodes, self.copies, self.power_offs
 
     def following(self, state):
         """Yields (label, next state) for every step."""
@@ -86,7 +86,7 @@ class Model:
                 yield from self._off(state, i)
             for k, other in enumerate(nodes):
                 if k != i and other.on:
-                    yield f"{i} hears {k}", self._exchange(state, i, k)
+                    yield f"{i} queries {k}", self._exchange(state, i, k)
             if not node.open and not (i == 0 and drive.fenced) and self._may_open(nodes, i):
                 self._check_opening(state, i)
                 yield f"{i} opens", put(i, node._replace(open=True))
@@ -94,12 +94,12 @@ class Model:
     def _off(self, state, i):
         drive, nodes, copies, power_offs = state
         left = [
-            n._replace(heard=frozenset())
-            if n.on and not n.open and i not in n.heard and "asks_anew" in self.rules
+            n._replace(replied=frozenset())
+            if n.on and not n.open and i not in n.replied and "queries_again" in self.rules
             else n
             for n in nodes
         ]
-        left[i] = nodes[i]._replace(on=False, open=False, memory=0, heard=frozenset())
+        left[i] = nodes[i]._replace(on=False, open=False, memory=0, replied=frozenset())
         yield f"{i} off", (drive, tuple(left), copies, power_offs - 1)
         if i == 0 and copies and drive.most:
             left[0] = left[0]._replace(stored=0)
@@ -111,11 +111,11 @@ class Model:
         drive, nodes, copies, power_offs = state
         memory = max(nodes[i].memory, nodes[k].memory)
         after = list(nodes)
-        after[i] = self._learned(nodes[i]._replace(heard=nodes[i].heard | {k}), memory, k)
+        after[i] = self._learned(nodes[i]._replace(replied=nodes[i].replied | {k}), memory, k)
         if "both_ways" in self.rules:
             after[k] = self._learned(nodes[k], memory, i)
         own = after[0]
-        if own.on and (not own.open or "heard_later" in self.rules):
+        if own.on and (not own.open or "late_reports" in self.rules):
             knows = drive.opened if "own_opening" in self.rules else drive.number
             # Writes acknowledged since the opening are above the number that it had then.
             if own.memory > max(knows, drive.number if not drive.forgot else 0):
@@ -123,35 +123,35 @@ class Model:
                 after[0] = own._replace(open=False)
         return drive, tuple(after), copies, power_offs
 
-    def _learned(self, node, memory, teller):
-        news = memory > node.memory and teller != 0 and "passed_on" in self.rules
-        heard = node.heard - {0} if news else node.heard
-        return node._replace(memory=memory, heard=heard)
+    def _learned(self, node, memory, sender):
+        news = memory > node.memory and sender != 0 and "passed_on" in self.rules
+        replied = node.replied - {0} if news else node.replied
+        return node._replace(memory=memory, replied=replied)
 
     def _may_open(self, nodes, i):
-        heard = nodes[i].heard | {i}
-        if "hears_all" in self.rules:
-            return all(k in heard for k, n in enumerate(nodes) if n.on)
-        return len(heard) > self.nodes // 2
+        replied = nodes[i].replied | {i}
+        if "waits_for_all" in self.rules:
+            return all(k in replied for k, n in enumerate(nodes) if n.on)
+        return len(replied) > self.nodes // 2
 
     def _check_opening(self, state, i):
         drive, nodes = state[:2]
         if not drive.forgot or drive.fenced:
             return
         if i == 0 and any(n.on and n.memory > drive.opened for n in nodes):
-            raise Surprise("a drive that has forgotten is opened, and a living node knows")
+            raise Violation("a rolled-back drive is opened although an online node knows")
         if i and nodes[0].open and nodes[i].memory > drive.opened:
-            raise Surprise("a node serves beside an open drive that knows less than it remembers")
+            raise Violation("a node serves while a drive below its watermark is open")
 
     def check(self, state):
         drive, nodes = state[:2]
         if drive.fenced and not drive.forgot:
-            raise Surprise("a drive is fenced that has lost nothing")
-        spoken = all(n.on and len(n.heard | {i}) == self.nodes for i, n in enumerate(nodes))
+            raise Violation("a drive is fenced that has lost nothing")
+        spoken = all(n.on and len(n.replied | {i}) == self.nodes for i, n in enumerate(nodes))
         alike = len({n.memory for n in nodes}) == 1
         beyond = nodes[0].memory > max(drive.opened, drive.number)
         if spoken and alike and drive.forgot and nodes[0].open and beyond:
-            raise Surprise("a drive has forgotten, everybody knows, and it is open")
+            raise Violation("a rolled-back drive is open although all nodes know")
 
 
 def explore(model, most=600_000):
@@ -163,8 +163,8 @@ def explore(model, most=600_000):
         try:
             model.check(state)
             steps = list(model.following(state))
-        except Surprise as surprise:
-            return len(seen), False, str(surprise), _steps(seen, state)
+        except Violation as violation:
+            return len(seen), False, str(violation), _steps(seen, state)
         for label, after in steps:
             if after not in seen:
                 seen[after] = (state, label)

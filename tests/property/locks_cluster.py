@@ -150,10 +150,10 @@ class Client:
             number = keeper.begin_refresh(self.clock())
             for server in cluster.names:
                 message = Refresh(resources, owner, round_.mode)
-                cluster.send(server, message, partial(told, number, server))
+                cluster.send(server, message, partial(on_reply, number, server))
             cluster.after(3.0, refresh)
 
-        def told(number: int, server: str, reply: Reply) -> None:
+        def on_reply(number: int, server: str, reply: Reply) -> None:
             if isinstance(reply, Refreshed):
                 keeper.on_answer(number, server, reply.ok, self.clock())
 
@@ -255,7 +255,7 @@ class Cluster:
     def _learn(self, server: Server, table: LockTable) -> None:
         asked_s = server.clock(self.now_s)
 
-        def told(peer: str, reply: Reply) -> None:
+        def on_reply(peer: str, reply: Reply) -> None:
             now_s = server.clock(self.now_s)
             if isinstance(reply, Locks):
                 table.learn(peer, reply.entries, now_s, asked_s=asked_s, complete=reply.complete)
@@ -263,7 +263,7 @@ class Cluster:
         for peer in self.names:
             if peer != server.name:
                 message = GetTable(server.name, server.incarnation)
-                self.send(peer, message, partial(told, peer))
+                self.send(peer, message, partial(on_reply, peer))
         if table.recovering and server.front.table is table:
             self.after(0.5, lambda: self._learn(server, table))
 

@@ -189,11 +189,11 @@ def test_raw_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
     value = engine.get(rows.REGISTER + key)
     assert value is not None
     engine.write({rows.REGISTER + key: value[:-9] + bytes((value[-9] ^ 1,)) + value[-8:]}, {})
-    rotten, _ = listing.scans.entries(
+    corrupt, _ = listing.scans.entries(
         drive_ops.ListEntries(start, known=drive_ops.entries_digest(page))
     )
-    assert isinstance(rotten, drive_ops.RawPage) and not rotten.same
-    assert (rotten.entries[0].key, rotten.entries[0].newest) == (key, b"")
+    assert isinstance(corrupt, drive_ops.RawPage) and not corrupt.same
+    assert (corrupt.entries[0].key, corrupt.entries[0].newest) == (key, b"")
 
 
 def test_raw_entries_and_pending_work_are_paginated(listing: Listing) -> None:

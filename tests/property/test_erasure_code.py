@@ -80,10 +80,10 @@ def store(content: bytes, k: int, n: int, stripe_data_bytes: int) -> Stored:
         frame_bytes = layout.frame_bytes(stripe)
         frames = [memoryview(bytearray(frame_bytes)) for _ in range(n)]
         taken = layout.stripe_start(stripe)
-        for row, migrated in layout.data_slices(stripe):
+        for row, count in layout.data_slices(stripe):
             payload = frames[row][CHECKSUM_BYTES:]
-            payload[:migrated] = content[taken : taken + migrated]
-            taken += migrated
+            payload[:count] = content[taken : taken + count]
+            taken += count
         assert taken - layout.stripe_start(stripe) == layout.stripe_bytes(stripe)
         payloads = [frame[CHECKSUM_BYTES:] for frame in frames]
         get_codec(k, n).encode(payloads[:k], payloads[k:])
@@ -142,10 +142,10 @@ def test_layout_arithmetic(geometry: tuple[int, int], size: int, stripe_data_byt
     for stripe in {0, last // 2, last}:
         slices = layout.data_slices(stripe)
         assert [row for row, _ in slices] == list(range(layout.k))
-        assert sum(migrated for _, migrated in slices) == layout.stripe_bytes(stripe)
+        assert sum(count for _, count in slices) == layout.stripe_bytes(stripe)
         assert 0 < layout.block_bytes(stripe) <= layout.full_block_bytes
         whole = layout.range_slices(stripe, 0, size)
-        assert whole == [(row, 0, migrated) for row, migrated in slices if migrated]
+        assert whole == [(row, 0, count) for row, count in slices if count]
 
 
 @given(st.data(), geometries, st.integers(1, 4))

@@ -133,20 +133,20 @@ class TableMachine(RuleBasedStateMachine):
         self._late(self.table.force_release(ForceRelease(f"object:{name}"), self.now_s))
 
     @invariant()
-    def nobody_excluded_holds(self) -> None:
+    def holders_are_compatible(self) -> None:
         for entry in self.table.claims.entries.values():
             owners = {grant.owner for grant in entry.holders}
             writes = any(grant.mode is LockMode.WRITE for grant in entry.holders)
             assert len(owners) <= 1 or not writes
 
     @invariant()
-    def who_could_hold_does_not_wait(self) -> None:
+    def no_grantable_request_waits(self) -> None:
         for entry in self.table.claims.entries.values():
             if entry.line:
                 assert not self.table.claims.grantable(next(iter(entry.line)))
 
     @invariant()
-    def books_agree(self) -> None:
+    def indexes_agree(self) -> None:
         table = self.table
         entries = table.claims.entries
         held = sum(len(e.holders) for e in entries.values())

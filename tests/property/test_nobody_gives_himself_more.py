@@ -50,7 +50,7 @@ READ, VAULT = "s3:GetObject", "arn:aws:s3:::vault/k"
 
 Call: TypeAlias = tuple[str, Mapping[str, str]]
 Step: TypeAlias = tuple[str, Call]  # the caller and the call
-Deeds: TypeAlias = tuple[tuple[str, str], ...]
+Permissions: TypeAlias = tuple[tuple[str, str], ...]
 
 
 def statement(action: str, resource: str = "*", **more: Any) -> dict[str, Any]:
@@ -70,7 +70,7 @@ OWN = (
     statement("iam:CreatePolicyVersion", f"{HOME}:policy/limit"),
     statement(READ, VAULT),
 )
-EVERYBODY = (
+COMMON = (
     statement(READ, "arn:aws:s3:::homes/${aws:username}/*"),
     statement(READ, VAULT, Condition={"StringEquals": {"aws:PrincipalTag/team": "red"}}),
 )
@@ -80,11 +80,11 @@ def document(*statements: dict[str, Any]) -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": statements})
 
 
-def _on_user(action: str) -> Callable[[Directory, Mapping[str, str]], Deeds]:
+def _on_user(action: str) -> Callable[[Directory, Mapping[str, str]], Permissions]:
     return lambda before, given: ((f"iam:{action}", arn_of(before.user_index[given["UserName"]])),)
 
 
-def _rename(before: Directory, given: Mapping[str, str]) -> Deeds:
+def _rename(before: Directory, given: Mapping[str, str]) -> Permissions:
     user = before.user_index[given["UserName"]]
     name, path = given.get("NewUserName", user.name), given.get("NewPath", user.path)
     return (
@@ -93,13 +93,13 @@ def _rename(before: Directory, given: Mapping[str, str]) -> Deeds:
     )
 
 
-def _create(before: Directory, given: Mapping[str, str]) -> Deeds | None:
+def _create(before: Directory, given: Mapping[str, str]) -> Permissions | None:
     if "Tags.member.1.Key" not in given:
         return None
     return (("iam:TagUser", iam_arn(ACCOUNT_ID, "user", given["UserName"])),)
 
 
-GIVING: Mapping[str, Callable[[Directory, Mapping[str, str]], Deeds | None]] = {
+GIVING: Mapping[str, Callable[[Directory, Mapping[str, str]], Permissions | None]] = {
     "AttachUserPolicy": _on_user("AttachUserPolicy"),
     "PutUserPolicy": _on_user("PutUserPolicy"),
     "TagUser": _on_user("TagUser"),
@@ -205,12 +205,12 @@ def start(having: tuple[set[int], ...], bounded: bool) -> tuple[Directory, Compi
     )
     directory = ops.add_group(directory, "all", now_s=1.0)
     group = directory.group_index["all"]
-    directory = policies.put_inline(directory, group, "everybody", document(*EVERYBODY))
+    directory = policies.put_inline(directory, group, "common", document(*COMMON))
     for name, numbers in zip(PEOPLE, having, strict=True):
         directory = ops.add_user(directory, name, now_s=1.0)
         key = AccessKey(id=f"HF{name}", secret=SECRET, created_s=1.0)
         directory = ops.add_access_key(directory, name, key)
-        own = document(*(OWN[number] for number in sorted(numbers)), *EVERYBODY)
+        own = document(*(OWN[number] for number in sorted(numbers)), *COMMON)
         directory = policies.put_inline(directory, directory.user_index[name], "own", own)
     if bounded:
         directory = policies.set_boundary(directory, directory.user_index["ann"], "limit")
@@ -248,7 +248,7 @@ async def ask(face: QueryApi, now_s: float, who: str, call: Call) -> int:
     return status
 
 
-async def story(having: tuple[set[int], ...], bounded: bool, steps: list[Step]) -> None:
+async def scenario(having: tuple[set[int], ...], bounded: bool, steps: list[Step]) -> None:
     world = IdentityCluster(nodes=1)
     identity, rng = world.identity(), SeededRng()
     directory, shared = start(having, bounded)
@@ -264,9 +264,9 @@ async def story(having: tuple[set[int], ...], bounded: bool, steps: list[Step]) 
             continue
         after = abilities(await identity.directory(deadline=world.by(5)), shared)
         giving = GIVING.get(call[0])
-        deeds = giving(before, call[1]) if giving is not None else None
-        context_free = deeds is not None and all(
-            _may(before, principal(asker), action, resource) for action, resource in deeds
+        needed = giving(before, call[1]) if giving is not None else None
+        context_free = needed is not None and all(
+            _may(before, principal(asker), action, resource) for action, resource in needed
         )
         own = could[principal_id(ACCOUNT_ID, asker)]
         for user, can in after.items():
@@ -291,4 +291,4 @@ def _moving(name: str, path: str) -> list[Step]:
 def test_permissions_grow_only_through_authorized_grants(
     having: tuple[set[int], ...], bounded: bool, steps: list[Step]
 ) -> None:
-    run_virtual(story(having, bounded, steps))
+    run_virtual(scenario(having, bounded, steps))

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from tests.sim.scenario import Result, run_seed
 
-STORY_SHOWN = 400
+LOG_LINES_SHOWN = 400
 REPLAY = "make sim SEED={}"
 
 
@@ -65,7 +65,7 @@ class Report:
         ]
         for result in self.bad:
             lines.append(f"  seed {result.seed}: {result.anomalies[0][:300]}")
-            lines.append(f"    again, with its story: {REPLAY.format(result.seed)}")
+            lines.append(f"    replay: {REPLAY.format(result.seed)}")
         return "\n".join(lines)
 
 
@@ -101,7 +101,7 @@ def run_budget(budget_s: float, *, first: int | None = None, jobs: int = 0) -> R
 
 def story_of(result: Result) -> str:
     """Returns the end of a run's log and its anomalies."""
-    lines = [*result.story[-STORY_SHOWN:], *(f"ANOMALY {each}" for each in result.anomalies)]
+    lines = [*result.story[-LOG_LINES_SHOWN:], *(f"ANOMALY {each}" for each in result.anomalies)]
     lines.append(f"seed {result.seed}: trace {result.trace}")
     return "\n".join(lines)
 
@@ -116,7 +116,7 @@ def main(argv: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.sim", description=__doc__)
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     parser.add_argument("--budget", type=seconds, default=60.0, help="real time: 60s, 10m, 8h")
-    parser.add_argument("--seed", type=int, help="run this seed and print its story")
+    parser.add_argument("--seed", type=int, help="run this seed and print its log")
     parser.add_argument("--from", dest="first", type=int, help="seeds from this one on")
     parser.add_argument("--jobs", type=int, default=0, help="processes (0: one a core)")
     args = parser.parse_args(argv)

@@ -42,7 +42,7 @@ _DOCUMENTS = {
 _FIELDS: dict[str, Any] = {
     "bucket": "bucket",
     "key": "small",
-    "name": "somebody",
+    "name": "someone",
     "policy": "readonly",
     "document": {
         "Version": "2012-10-17",

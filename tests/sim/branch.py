@@ -50,9 +50,9 @@ def _end(writing: int, result: bytes) -> None:
 def _ended(reading: int, child: int) -> tuple[bool, Any]:
     """Returns the child's result. Blocking is harmless, because virtual time stands still."""
     with open(reading, "rb") as pipe:
-        told = pipe.read()
+        sent = pipe.read()
     os.waitpid(child, 0)
     found: tuple[bool, Any] = (
-        pickle.loads(told) if told else (False, "the branch ended without a word")
+        pickle.loads(sent) if sent else (False, "the branch exited without a result")
     )
     return found

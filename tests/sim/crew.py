@@ -19,7 +19,7 @@ from node.app.workers.heartbeats import NoHeartbeats
 from node.errors import HoldfastError, TargetFailed
 from node.rpc.errors import decode_error, encode_error
 from node.runtime.arena import Arena
-from tests.sim.drive import Answered, SimDriveProcess
+from tests.sim.drive import Answered, SimDriveProcess, SimDriveService, complete
 from tests.sim.loop import Life
 
 if TYPE_CHECKING:
@@ -88,12 +88,12 @@ class SimLine:
             try:
                 answered(await answer)
             except Exception as error:
-                answered(_told(error))
+                answered(_as_received(error))
 
         try:
             answer = self.handlers[subject](payload)
         except Exception as error:
-            answered(_told(error))
+            answered(_as_received(error))
             return
         if inspect.isawaitable(answer):
             self.life.spawn(later(answer))
@@ -102,25 +102,18 @@ class SimLine:
 
     def settle(self, future: asyncio.Future[bytes], found: bytes | HoldfastError) -> None:
         self._waiting.pop(future, None)
-        if future.done():
-            return
-        if isinstance(found, bytes):
-            future.set_result(found)
-        else:
-            future.set_exception(found)
+        complete(future, found)
 
 
-def _told(error: BaseException) -> HoldfastError:
+def _as_received(error: BaseException) -> HoldfastError:
     """Returns the error as it would arrive over a socket."""
     return decode_error("this node", *encode_error(error))
 
 
-class SimSharedDrive:
+class SimSharedDrive(SimDriveService):
     """Implements `node.drives.gate.DriveService` for a worker."""
 
     def __init__(self, node: SimDriveProcess, life: Life, number: int, arena: Arena) -> None:
-        self.on_change: Callable[[bool], None] | None = None
-        self.on_failed: Callable[[bytes], None] | None = None
         self._node, self._life, self._number, self._arena = node, life, number, arena
 
     @property
@@ -152,20 +145,6 @@ class SimSharedDrive:
             self._life.after(_HOP_S, answered, answer)
 
         self._node.send(frame, back)
-
-    def submit(self, frame: bytes) -> asyncio.Future[bytes]:
-        future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-
-        def settle(answer: bytes | HoldfastError) -> None:
-            if future.done():
-                return
-            if isinstance(answer, bytes):
-                future.set_result(answer)
-            else:
-                future.set_exception(answer)
-
-        self.send(frame, settle)
-        return future
 
 
 class SimHired:

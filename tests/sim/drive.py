@@ -46,27 +46,17 @@ class Log(MemoryEngine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.ends: list[int] = []
         self.flushed = 0  # the number of durable batches
-        self.failing = False
-
-    def write(self, rows: Any, shards: Any) -> None:
-        super().write(rows, shards)
-        self.ends.append(len(self._undo))
 
     @property
     def written(self) -> int:
-        return self.flushed + len(self.ends)
+        return self.flushed + self.unsynced
 
     def flush_to(self, batch: int) -> None:
         """Makes all batches up to `batch` durable."""
-        count = batch - self.flushed
-        if count <= 0:
-            return
-        done = self.ends[count - 1]
-        del self._undo[:done]
-        self.ends = [end - done for end in self.ends[count:]]
-        self.flushed = batch
+        if batch > self.flushed:
+            super().flush(batch - self.flushed)
+            self.flushed = batch
 
     def flush(self) -> None:
         self.flush_to(self.written)
@@ -76,19 +66,18 @@ class Log(MemoryEngine):
         count = 0
         for name, value in sorted(self.shards.items()):
             if rng.random() < 0.5 and value:
-                rotten = bytearray(value)
-                rotten[rng.randrange(len(rotten))] ^= 1 << rng.randrange(8)
-                self.shards[name] = bytes(rotten)
+                corrupt = bytearray(value)
+                corrupt[rng.randrange(len(corrupt))] ^= 1 << rng.randrange(8)
+                self.shards[name] = bytes(corrupt)
                 count += 1
         return count
 
     def power_off(self, rng: random.Random) -> int:
         """Keeps a random prefix of the unsynced batches, and returns the number lost."""
-        keep = rng.randrange(len(self.ends) + 1)
-        lost = len(self.ends) - keep
+        keep = rng.randrange(self.unsynced + 1)
+        lost = self.unsynced - keep
         self.flush_to(self.flushed + keep)
         self.forget_unsynced()
-        self.ends.clear()
         return lost
 
 
@@ -155,10 +144,10 @@ class SimSyncer:
         catalog: Catalog,
         send: Callable[[Sequence[Encoded]], None],
         fail: Callable[[DriveError, Sequence[Encoded]], None],
-        witness: AckRecord,
+        acks: AckRecord,
     ) -> None:
         self._catalog, self._send, self._fail = catalog, send, fail
-        self._witness = witness
+        self._acks = acks
         self._drive = _here().current()
         self._answers: list[Encoded] = []
         self._afterwards: list[Callable[[], None]] = []
@@ -210,7 +199,7 @@ class SimSyncer:
             return
         self._catalog.durable = written
         if answers:
-            self._witness.acknowledged = batch
+            self._acks.acknowledged = batch
             self._send(answers)
         for action in afterwards:
             action()
@@ -275,7 +264,6 @@ class SimDrive:
         self.wall = wall
         self.slowness = 1.0
         self.process: SimDriveProcess | None = None
-        self.operations = 0
 
     def sync_s(self) -> float:
         return self.rng.uniform(0.0003, 0.003) * self.slowness
@@ -309,19 +297,41 @@ class SimDrive:
         self.disk.lost["lost"] += lost
 
 
-class SimDriveProcess:
+class SimDriveService:
+    """The part of `node.drives.gate.DriveService` that is the same for nodes and workers."""
+
+    on_change: Callable[[bool], None] | None = None
+    on_failed: Callable[[bytes], None] | None = None
+
+    def send(self, frame: bytes, answered: Answered) -> None:
+        raise NotImplementedError
+
+    def submit(self, frame: bytes) -> asyncio.Future[bytes]:
+        future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        self.send(frame, functools.partial(complete, future))
+        return future
+
+
+def complete(future: asyncio.Future[bytes], result: bytes | HoldfastError) -> None:
+    if future.done():
+        return
+    if isinstance(result, bytes):
+        future.set_result(result)
+    else:
+        future.set_exception(result)
+
+
+class SimDriveProcess(SimDriveService):
     """Implements `node.drives.gate.DriveService`, including the drive process behind it."""
 
     def __init__(
         self, drive: SimDrive, arena: Arena, owner: Life, *, unlink_after_s: float
     ) -> None:
-        self.on_change: Callable[[bool], None] | None = None
-        self.on_failed: Callable[[bytes], None] | None = None
         self.drive = drive
         self._arena = arena
         self._owner = owner
         self._unlink_after_s = unlink_after_s
-        self._witness = AckRecord()  # outlives drive processes, but not the node's process
+        self._acks = AckRecord()  # outlives drive processes, but not the node's process
         self._calls: dict[int, Answered] = {}
         self._next_call = 0
         self._pause_s = limits.DRIVE_RESPAWN_MIN_S
@@ -332,7 +342,7 @@ class SimDriveProcess:
         self._inbox: list[Message] = []
         self.shared: dict[int, Any] = {}  # the workers' connections, by worker number
 
-    def _tell(self, up: bool) -> None:
+    def _notify(self, up: bool) -> None:
         if self.on_change is not None:
             self.on_change(up)
         for each in self.shared.values():
@@ -355,13 +365,13 @@ class SimDriveProcess:
         self._inbox = []
         self.server = None
         self.life.after(self.drive.rng.uniform(0.05, 0.5), self._open, self.life)
-        self._tell(True)
+        self._notify(True)
 
     def _open(self, life: Life) -> None:
         options = DriveOptions(path=self.drive.path, unlink_after_s=self._unlink_after_s)
         socket: Any = _Socket(lambda data: self._from_process(life, data))
         arena: Any = self._arena.memory
-        self.server = server = Server(options, socket, arena, self._witness)
+        self.server = server = Server(options, socket, arena, self._acks)
         server.try_open()
         self._take()
 
@@ -387,7 +397,7 @@ class SimDriveProcess:
         calls, self._calls = self._calls, {}
         for answered in calls.values():
             answered(TargetFailed(f"{self.drive.path}: {why}"))
-        self._tell(False)
+        self._notify(False)
 
     def _close(self, server: Server, life: Life) -> None:
         server.close()
@@ -408,20 +418,6 @@ class SimDriveProcess:
         if server is None or server.store is None or server.condemned is not None:
             return None
         return server.store.catalog
-
-    def submit(self, frame: bytes) -> asyncio.Future[bytes]:
-        future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-
-        def settle(answer: bytes | HoldfastError) -> None:
-            if future.done():
-                return
-            if isinstance(answer, bytes):
-                future.set_result(answer)
-            else:
-                future.set_exception(answer)
-
-        self.send(frame, settle)
-        return future
 
     def send(self, frame: bytes, answered: Answered) -> None:
         _here().on_verb(self.drive, frame)
@@ -444,7 +440,6 @@ class SimDriveProcess:
         if self.server is None or not self._inbox:
             return
         frames, self._inbox = self._inbox, []
-        self.drive.operations += len(frames)
         if self.shared and self.server.store is not None:
             arenas = {number: each.arena for number, each in self.shared.items()}
             self.server.store.files.arenas = arenas

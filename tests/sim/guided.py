@@ -7,6 +7,7 @@ tests/sim/test_sim_controls.py).
 - late behind fence: a write is aborted while its commits are delayed; they arrive.
 - late repair: an object is deleted and its tombstone collected while a repair is delayed; it arrives.
 - two half writes: two writes each reach a few drives, and neither is completed.
+- power-off after ack: all nodes lose power as soon as a write is acknowledged.
 """
 
 from __future__ import annotations
@@ -87,10 +88,10 @@ async def late_repair(work: Workload) -> None:
     with _late(world, 1, (4,)):
         engine = world.engine(1)
         view = engine.cluster.views[0]
-        mend = engine.data_path.repairer.repair(
+        repair = engine.data_path.repairer.repair(
             view, _catalog_key(), view.by_node[world.names[3]].slots, deadline=world.now + 5
         )
-        late = asyncio.ensure_future(world.on(1, mend))
+        late = asyncio.ensure_future(world.on(1, repair))
         await asyncio.sleep(LATE_S + 0.1)
         await work.delete("other", 2, KEY)
         collecting = asyncio.ensure_future(collect_tombstones(world))
@@ -104,12 +105,24 @@ async def two_half_writes(work: Workload) -> None:
     await work.write("first", 1, KEY)
     await asyncio.sleep(2)
     etag, value = next(iter(work.etags.items()))
-    for writer, dark, full in ((1, (3, 4), (2, 1)), (3, (1, 2), (4, 1))):
-        with _full(world.drive(*full)), _dark_at_commit(world, writer, dark):
+    for writer, offline, full in ((1, (3, 4), (2, 1)), (3, (1, 2), (4, 1))):
+        with _full(world.drive(*full)), _power_off_at_commit(world, writer, offline):
             await work.write(f"half{writer}", writer, KEY, Kind.REPLACE, etag=etag, expected=value)
-        for number in dark:
+        for number in offline:
             world.power_on(number)
-        await world.until(lambda: all("undecided" in each for each in world.unrest()), 60)
+        await world.until(lambda: all("in doubt" in each for each in world.unrest()), 60)
+
+
+async def power_off_after_ack(work: Workload) -> None:
+    world = work.world
+    await asyncio.sleep(2)  # until the bucket is durable on all drives
+    for _ in range(3):
+        await work.write("writer", 1, KEY)
+    for number in world.boxes:
+        world.power_off(number)
+    for number in world.boxes:
+        world.power_on(number)
+    await world.until(world.all_serving, 60)
 
 
 GUIDED: dict[str, Callable[[Workload], Awaitable[None]]] = {
@@ -118,6 +131,7 @@ GUIDED: dict[str, Callable[[Workload], Awaitable[None]]] = {
     "late behind fence": late_behind_fence,
     "late repair": late_repair,
     "two half writes": two_half_writes,
+    "power-off after ack": power_off_after_ack,
 }
 
 
@@ -148,7 +162,7 @@ def _full(*drives: SimDrive) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _dark_at_commit(world: World, writer: int, numbers: tuple[int, ...]) -> Iterator[None]:
+def _power_off_at_commit(world: World, writer: int, numbers: tuple[int, ...]) -> Iterator[None]:
     """Powers off the nodes `numbers` while the writer's first commit is in flight."""
 
     def cut(number: int, _drive: SimDrive, frame: bytes) -> None:

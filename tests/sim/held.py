@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from tests.sim.world import Box, World
 
-_OWN_BUSINESS = frozenset({"job", "admin"})  # guard paths whose work belongs to no request
+_BACKGROUND = frozenset({"job", "admin"})  # guard paths whose work belongs to no request
 
 
 def held(world: World) -> Counter[str]:
@@ -28,15 +28,15 @@ def _of(box: Box) -> Counter[str]:
     found["bytes of stripe buffers"] = running.arena.size_bytes - running.arena.free_bytes
     found["waiting for stripe buffers"] = running.arena.waiting
     for (path, name), row in running.guard.rows.items():
-        if path not in _OWN_BUSINESS:
+        if path not in _BACKGROUND:
             found[f"runs {path} {name}"] = row.bulkhead.running
             found[f"waiting {path} {name}"] = row.bulkhead.waiting
     for (path, name), calls in running.guard.calls.items():
-        if path not in _OWN_BUSINESS:
+        if path not in _BACKGROUND:
             found[f"calls {path} {name}"] = calls.running
     found["requests"] = running.guard.requests.running
     for kind, count in running.peers.streams.running.items():
-        found[f"{kind}s under way"] = count
+        found[f"{kind}s in flight"] = count
     if running.engine is not None:
         found["locks"] = running.engine.locks.table.size
     for task in life.tasks:

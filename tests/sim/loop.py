@@ -173,7 +173,7 @@ class SimLoop(asyncio.BaseEventLoop):
             self._drop_cancelled(scheduled)
         if not ready:
             if not scheduled:
-                raise Deadlock("nothing is scheduled: whoever waits now waits for ever")
+                raise Deadlock("nothing is scheduled")
             self._now = max(self._now, scheduled[0][0])
         while scheduled and scheduled[0][0] <= self._now:
             handle = heapq.heappop(scheduled)[2]

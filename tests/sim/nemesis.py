@@ -71,10 +71,10 @@ class Harm:
             self.give_power(number)
             box.wall_offset_s = 0.0
             for drive in box.drives:
-                _well(drive)
+                _restore(drive)
 
 
-def _well(drive: SimDrive) -> None:
+def _restore(drive: SimDrive) -> None:
     drive.slowness = 1.0
     drive.disk.full = False
     drive.disk.before = lambda operation, path: None
@@ -82,14 +82,14 @@ def _well(drive: SimDrive) -> None:
         drive.process.life.thaw()
 
 
-async def one_dark(harm: Harm) -> None:
+async def one_node_off(harm: Harm) -> None:
     number = harm.node()
     harm.cut_power(number)
     await harm.pause(0.2, 15)
     harm.give_power(number)
 
 
-async def two_dark(harm: Harm) -> None:
+async def two_nodes_off(harm: Harm) -> None:
     first, second = harm.rng.sample(list(harm.world.boxes), 2)
     harm.cut_power(first)
     await harm.pause(0, 3)
@@ -108,7 +108,7 @@ async def rolling(harm: Harm) -> None:
         await harm.pause(0, 8)
 
 
-async def all_dark(harm: Harm) -> None:
+async def all_nodes_off(harm: Harm) -> None:
     numbers = harm.rng.sample(list(harm.world.boxes), len(harm.world.boxes))
     for number in numbers:
         harm.cut_power(number)
@@ -119,10 +119,10 @@ async def all_dark(harm: Harm) -> None:
         await harm.pause(0, 2)
 
 
-async def dark_at_a_step(harm: Harm) -> None:
+async def off_at_a_step(harm: Harm) -> None:
     """Cuts the power before a node's k-th next drive operation or message."""
     number, left = harm.node(), harm.rng.randrange(1, 300)
-    of_verbs = harm.rng.random() < 0.5
+    count_drive_ops = harm.rng.random() < 0.5
     name, world = harm.name(number), harm.world
 
     def step() -> None:
@@ -131,7 +131,7 @@ async def dark_at_a_step(harm: Harm) -> None:
         if left == 0:
             harm.cut_power(number)
 
-    if of_verbs:
+    if count_drive_ops:
         world.on_verb = lambda n, drive, frame: step() if n == number else None
     else:
         world.network.on_message = lambda source, target: step() if source == name else None
@@ -181,13 +181,13 @@ async def frozen_lock_holder(harm: Harm) -> None:
     world.thaw(number)
 
 
-async def locks_let_go(harm: Harm) -> None:
+async def locks_released(harm: Harm) -> None:
     """Keeps force-releasing all locks while links lag, so that writers collide at the drives.
 
     Safety must rest on the drives' base check and fence, never on a lock.
     """
     world, network = harm.world, harm.world.network
-    harm.note("locks let go", "every one, for a while")
+    harm.note("locks released", "all object locks")
     lag_s = harm.rng.choice((0.0, 0.01, 0.05))
     for a in world.names:
         for b in world.names:
@@ -401,14 +401,14 @@ async def older_copy(harm: Harm) -> None:
     await harm.pause(3, 10)
 
 
-async def rotten_bytes(harm: Harm) -> None:
+async def bit_rot(harm: Harm) -> None:
     """Flips bits in one drive's shard files and inline shards."""
     if harm.destroyed or harm.world.unrest():
         return
     drive = _drive(harm)
     harm.destroyed = True
     count = rot_files(drive.disk, harm.rng) + drive.log.rot(harm.rng)
-    harm.note("rotten bytes", f"{drive.path}: {count} places")
+    harm.note("bit rot", f"{drive.path}: {count} places")
     await harm.pause(1, 5)
 
 
@@ -428,15 +428,15 @@ def rot_files(disk: Disk, rng: Random) -> int:
 
 
 NEMESES: dict[str, tuple[Nemesis, int]] = {
-    "one dark": (one_dark, 4),
-    "two dark": (two_dark, 3),
+    "one node off": (one_node_off, 4),
+    "two nodes off": (two_nodes_off, 3),
     "rolling": (rolling, 2),
-    "all dark": (all_dark, 3),
-    "dark at a step": (dark_at_a_step, 6),
+    "all nodes off": (all_nodes_off, 3),
+    "off at a step": (off_at_a_step, 6),
     "killed": (killed, 2),
     "frozen": (frozen, 3),
     "frozen lock holder": (frozen_lock_holder, 4),
-    "locks let go": (locks_let_go, 3),
+    "locks released": (locks_released, 3),
     "clock jump": (clock_jump, 2),
     "isolated": (isolated, 3),
     "isolated for long": (isolated_for_long, 1),
@@ -450,7 +450,7 @@ NEMESES: dict[str, tuple[Nemesis, int]] = {
     "full drive": (full_drive, 1),
     "wiped drive": (wiped_drive, 1),
     "older copy": (older_copy, 1),
-    "rotten bytes": (rotten_bytes, 1),
+    "bit rot": (bit_rot, 1),
     "late commits": (late_commits, 2),
 }
 OF_WORKERS: dict[str, tuple[Nemesis, int]] = {"killed workers": (killed_workers, 12)}

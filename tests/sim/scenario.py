@@ -77,7 +77,6 @@ class Plan:
     collect: bool = False  # collect tombstones as early as the protocol allows
     guided: str = ""  # a key of tests.sim.guided.GUIDED, run instead of random faults
     workers: int = 1  # worker processes per node
-    calm: bool = True
     calm_s: float = CALM_S  # time allowed for recovery
 
 
@@ -339,14 +338,14 @@ class Workload:
                 answer = await self.read(f"final{node}", node, key)
                 if answer.status not in (200, 404):
                     self.world.wrong(
-                        f"get {key} at node {node} after the storm: {answer.status} "
+                        f"get {key} at node {node} after recovery: {answer.status} "
                         f"{answer.error} {answer.body[:200]!r}"
                     )
                 elif answer.status == 200:
                     there.add(key)
             listed = await self.listing(f"final{node}", node)
             if listed is None or set(listed) != there:
-                self.world.wrong(f"node {node} lists {listed}, gets show {sorted(there)}")
+                self.world.wrong(f"node {node} lists {listed}, GETs show {sorted(there)}")
 
     def has_violation(self) -> bool:
         return any(linearizable(history).fine is False for history in self.history.values())
@@ -386,7 +385,7 @@ async def storm(world: World, plan: Plan) -> None:
         await asyncio.gather(*running, return_exceptions=True)
     else:
         await asyncio.sleep(plan.storm_s)
-    world.tell("nemesis", "calm")
+    world.tell("nemesis", "faults removed")
     harm.heal()
 
 
@@ -410,14 +409,14 @@ async def scenario(world: World, plan: Plan, result: Result) -> None:
 async def _storm_and_calm(world: World, plan: Plan, work: Workload) -> None:
     if plan.guided:
         await GUIDED[plan.guided](work)
-        work.storming = False
     else:
         await _storm(world, plan, work)
+    # A negative control ends as soon as its anomaly is certain.
     if not (plan.without and (world.anomalies or work.has_violation())):
         try:
             await world.settled(plan.calm_s)
         except TimeoutError as error:
-            world.wrong(f"not calm within {plan.calm_s:.0f} s: {error}")
+            world.wrong(f"not healthy within {plan.calm_s:.0f} s: {error}")
         else:
             await census(world)
             await work.read_everything()
@@ -442,7 +441,7 @@ async def census(world: World) -> None:
     taken = await world.on(1, engine.census.take(deadline=world.now + 60))
     if not taken.whole:
         world.wrong(
-            f"the census after the storm: {dict(taken.by_shards)} of {taken.objects} objects, "
+            f"redundancy scan after recovery: {dict(taken.by_shards)} of {taken.objects} objects, "
             f"every drive: {taken.every_drive}, {taken.short[:5]}"
         )
 
@@ -461,7 +460,7 @@ def run_seed(seed: int, plan: Plan | None = None) -> Result:
     try:
         simulate(whole, seed=seed, workers=plan.workers)
     except Exception as error:
-        result.anomalies.append(f"the run broke: {type(error).__name__}: {error}")
+        result.anomalies.append(f"run failed: {type(error).__name__}: {error}")
     result.real_s = time.perf_counter() - began
     for world in kept:
         result.anomalies += world.anomalies

@@ -50,24 +50,24 @@ class Ports:
     """Records every call, and holds back those that should hang."""
 
     def __init__(self) -> None:
-        self.heard: dict[Call, set[str]] = {}
+        self.seen: dict[Call, set[str]] = {}
         self.silence: Silence | None = None
         self._kept: list[Callable[[], object]] = []
 
     def silent(self, call: Call, place: str) -> bool:
-        self.heard.setdefault(call, set()).add(place)
+        self.seen.setdefault(call, set()).add(place)
         now = self.silence
         return now is not None and now.call in (None, call) and now.place in ("", place)
 
-    def keep(self, goes_on: Callable[[], object]) -> None:
-        self._kept.append(goes_on)
+    def keep(self, proceed: Callable[[], object]) -> None:
+        self._kept.append(proceed)
 
     def speak(self) -> None:
         """Ends the hang and runs all held calls."""
         self.silence = None
         kept, self._kept = self._kept, []
-        for goes_on in kept:
-            goes_on()
+        for proceed in kept:
+            proceed()
 
     def listen(self, world: World, number: int) -> None:
         """Wraps a node's RPC handlers. Must be repeated after each restart."""
@@ -87,8 +87,8 @@ class Ports:
         assert life is not None
 
         async def late() -> None:
-            said = handler(context, payload)
-            result = said if isinstance(said, bytes) else await said
+            response = handler(context, payload)
+            result = response if isinstance(response, bytes) else await response
             if not answer.done():
                 answer.set_result(result)
 

@@ -9,8 +9,7 @@ from typing import Any
 from unittest import mock
 
 from locks.driver import HeldLock
-from node.protocol import drive_ops
-from node.protocol import read_rules as judging
+from node.protocol import drive_ops, read_rules
 from node.protocol import register as registers
 from node.protocol.read_rules import DriveResponse, Outcome, Verdict
 from node.protocol.register import Entry, Register
@@ -35,35 +34,35 @@ def _commit_alone(
     register: Register, floor: bytes, base: bytes, entry: Entry
 ) -> tuple[Register, bool]:
     """Accepts a version and immediately drops all older ones."""
-    after, accepted = _rules_commit(register, floor, base, entry)
+    after, accepted = _real_commit(register, floor, base, entry)
     if accepted and register.find(entry.epoch) is None:
         kept = tuple(e for e in after.entries if e.epoch >= entry.epoch)
         after = Register(after.highest, kept)
     return after, accepted
 
 
-_rules_commit = registers.commit
+_real_commit = registers.commit
 
 
-def _fence_in_words(self: Store, op: object) -> tuple[drive_ops.Reply, bool] | None:
+def _fence_not_stored(self: Store, op: object) -> tuple[drive_ops.Reply, bool] | None:
     """Acknowledges a fence without storing it. Patches `Store`, because open drives have bound `KeyOps` methods."""
     if not isinstance(op, drive_ops.Fence):
-        return _rules_small(self, op)
-    state, waits = _rules_small(self, drive_ops.Read(op.key))
+        return _real_run_catalog_op(self, op)
+    state, waits = _real_run_catalog_op(self, drive_ops.Read(op.key))
     return drive_ops.KeyState(max(state.highest, op.epoch), state.floor, state.entries), waits
 
 
-_rules_small = Store.run_catalog_op
+_real_run_catalog_op = Store.run_catalog_op
 
 
 def _collect_without_floor(
     register: Register, floor: bytes, epoch: bytes
 ) -> tuple[Register | None, bytes]:
-    after, _ = _rules_collect(register, floor, epoch)
+    after, _ = _real_collect(register, floor, epoch)
     return after, floor
 
 
-_rules_collect = registers.collect
+_real_collect = registers.collect
 
 
 def _answer_unsynced(self: SimSyncer, answers: Sequence[Encoded]) -> None:
@@ -74,7 +73,7 @@ def _answer_unsynced(self: SimSyncer, answers: Sequence[Encoded]) -> None:
 
 def _newest_is_the_version(answers: Mapping[int, DriveResponse], **options: Any) -> Verdict:
     """Serves an in-doubt version."""
-    verdict = judging.evaluate_responses(answers, **options)
+    verdict = read_rules.evaluate_responses(answers, **options)
     if verdict.outcome is Outcome.UNKNOWN:
         return replace(verdict, outcome=Outcome.VERSION)
     return verdict
@@ -84,7 +83,7 @@ def _older_will_do(answers: Mapping[int, DriveResponse], **options: Any) -> Verd
     """Serves the predecessor of an in-doubt version."""
     left = dict(answers)
     while True:
-        verdict = judging.evaluate_responses(left, **options)
+        verdict = read_rules.evaluate_responses(left, **options)
         if verdict.outcome is not Outcome.UNKNOWN:
             return verdict
         left = {
@@ -102,29 +101,43 @@ def _forget_at_once(self: SupersededEpochs, _epoch: bytes) -> None:
     """Forgets superseded commits, so that a delayed duplicate is refused."""
 
 
-# A drive claims to remember all commits, even just after a restart.
-_everything = property(lambda _: 0)
+def _recalls_everything(self: SupersededEpochs) -> int:
+    """Claims to remember all commits, even just after a restart."""
+    return 0
 
 
-_TARGETS: dict[str, tuple[tuple[Any, str, Any], ...]] = {
-    "base check": ((registers, "commit", _commit_unchecked),),
-    "fence": ((Store, "run_catalog_op", _fence_in_words),),
-    "sync before ack": ((SimSyncer, "answer", _answer_unsynced),),
-    "decided check": ((lookup, "evaluate_responses", _newest_is_the_version),),
-    "refusal": ((lookup, "evaluate_responses", _older_will_do),),
-    "predecessors": ((registers, "commit", _commit_alone),),
-    "tombstone floor": ((registers, "collect", _collect_without_floor),),
-    "taken once": ((SupersededEpochs, "add", _forget_at_once),),
-    "forgotten": ((SupersededEpochs, "recalls_ms", _everything),),
-    "lease check": ((HeldLock, "valid", _valid_for_ever),),
+_TARGETS: dict[str, tuple[Any, str, Any]] = {
+    "base check": (registers, "commit", _commit_unchecked),
+    "fence": (Store, "run_catalog_op", _fence_not_stored),
+    "sync before ack": (SimSyncer, "answer", _answer_unsynced),
+    "decided check": (lookup, "evaluate_responses", _newest_is_the_version),
+    "refusal": (lookup, "evaluate_responses", _older_will_do),
+    "predecessors": (registers, "commit", _commit_alone),
+    "tombstone floor": (registers, "collect", _collect_without_floor),
+    "taken once": (SupersededEpochs, "add", _forget_at_once),
+    "forgotten": (SupersededEpochs, "recalls_ms", _recalls_everything),
+    "lease check": (HeldLock, "valid", _valid_for_ever),
 }
 SWITCHES = tuple(_TARGETS)
+
+
+class IneffectiveSwitch(AssertionError):
+    """The product never called the patched function."""
 
 
 @contextlib.contextmanager
 def off(name: str) -> Iterator[None]:
     """Switches the rule off inside the context."""
-    with contextlib.ExitStack() as stack:
-        for where, attribute, instead in _TARGETS[name]:
-            stack.enter_context(mock.patch.object(where, attribute, instead))
+    owner, attribute, replacement = _TARGETS[name]
+    called = False
+
+    def patched(*arguments: Any, **options: Any) -> Any:
+        nonlocal called
+        called = True
+        return replacement(*arguments, **options)
+
+    is_property = isinstance(getattr(owner, attribute), property)
+    with mock.patch.object(owner, attribute, property(patched) if is_property else patched):
         yield
+    if not called:
+        raise IneffectiveSwitch(f"{name}: {owner.__name__}.{attribute} was never called")

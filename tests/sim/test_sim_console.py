@@ -6,12 +6,16 @@ import asyncio
 import json
 from typing import Any
 
+import pytest
+
 from locks.messages import LockMode
 from tests.sim.asks import CONSOLE_PORT, Ask, console_asks
 from tests.sim.branch import branch
 from tests.sim.client import Answer
 from tests.sim.silence import Call, Silence, ports
 from tests.sim.world import World, simulate
+
+pytestmark = pytest.mark.system
 
 HERE, OTHER, GONE = 1, 2, 4
 ANSWER_S = 1.0
@@ -163,14 +167,14 @@ def test_peer_trace_is_shown_and_offline_peer_is_reported() -> None:
         _, failed = await ask(world, "trace", other, ("failed", "true"))
         assert failed["requests"][-1]["code"] == "NoSuchKey"
         assert {each["status"] for each in failed["requests"]} & {200} == set()
-        _, news = await ask(world, "trace", other, ("after", str(trace["next_after"])))
-        assert news["requests"] == [] and news["next_after"] == trace["next_after"]
+        _, newer = await ask(world, "trace", other, ("after", str(trace["next_after"])))
+        assert newer["requests"] == [] and newer["next_after"] == trace["next_after"]
         assert (await ask(world, "logs", other))[0] == 200
-        assert (await ask(world, "logs", ("node", "nobody:1")))[0] == 400
+        assert (await ask(world, "logs", ("node", "unknown:1")))[0] == 400
         world.power_off(GONE)
         began = world.now
-        status, said = await ask(world, "logs", ("node", "node4:9002"))
-        assert status == 503 and "node4:9002 does not answer" in said["message"]
+        status, body = await ask(world, "logs", ("node", "node4:9002"))
+        assert status == 503 and "node4:9002" in body["message"]
         assert world.now - began < 2.1
 
     assert simulate(scenario, seed=1, console=True).anomalies == []

@@ -9,10 +9,12 @@ import pytest
 from node.limits import UPLOAD_CONCURRENCY
 from tests.sim.world import World, simulate
 
+pytestmark = pytest.mark.system
+
 HERE = 1
 UPLOADS = 256
 BODY = bytes(1_100_000)  # too large to be inline, so it needs stripe buffers
-PATIENCE_S = 90.0
+TIMEOUT_S = 90.0
 
 
 @pytest.mark.timeout(400)
@@ -36,7 +38,7 @@ def test_256_concurrent_uploads_finish_despite_slow_clients() -> None:
             while True:
                 asked = world.now
                 answer = await world.client.request(
-                    HERE, "PUT", f"/bucket/key{number}", body=BODY, timeout_s=PATIENCE_S
+                    HERE, "PUT", f"/bucket/key{number}", body=BODY, timeout_s=TIMEOUT_S
                 )
                 if answer.status == 200:
                     return
@@ -58,11 +60,11 @@ def test_256_concurrent_uploads_finish_despite_slow_clients() -> None:
         work = asyncio.gather(*map(upload, range(UPLOADS)))
         longest_s = await small_requests(work)
         await work
-        assert world.now - began < PATIENCE_S
+        assert world.now - began < TIMEOUT_S
         assert longest_s < 1.0, "small requests wait for large ones"
-        assert refusals_s and max(refusals_s) < 0.1, "who is refused is told so at once"
-        told = [(await slow_client).code for slow_client in slow_clients]
+        assert refusals_s and max(refusals_s) < 0.1, "refusals must be immediate"
+        codes = [(await slow_client).code for slow_client in slow_clients]
         # Slow clients without a permit were refused, and slow clients are evicted only while others wait.
-        assert told.count("RequestTimeout") > UPLOAD_CONCURRENCY // 4
+        assert codes.count("RequestTimeout") > UPLOAD_CONCURRENCY // 4
 
     assert simulate(scenario, seed=1).anomalies == []

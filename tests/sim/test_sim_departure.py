@@ -6,9 +6,13 @@ import asyncio
 import json
 from typing import Any
 
+import pytest
+
 from node.limits import LOCK_LEASE_S, OFFLINE_AFTER_S
 from tests.sim.asks import CONSOLE_PORT
 from tests.sim.world import World, simulate
+
+pytestmark = pytest.mark.system
 
 HERE = 1
 
@@ -69,8 +73,8 @@ def test_concurrent_restart_requests_run_one_at_a_time() -> None:
         answers = await asyncio.gather(
             end(world, "restart", 2, asked=2), end(world, "restart", 3, asked=4)
         )
-        (refused,) = (said for status, said in answers if status == 409)
-        (going,) = (said for status, said in answers if status == 202)
+        (refused,) = (reply for status, reply in answers if status == 409)
+        (going,) = (reply for status, reply in answers if status == 202)
         assert refused["code"] == "NodeNeeded"
         other = 3 if going["node"] == "node2:9002" else 2
         began, waited, tries = world.now, 0.0, 0
@@ -93,11 +97,11 @@ def test_needed_node_stops_only_when_forced() -> None:
         await start(world)
         world.power_off(4)
         await asyncio.sleep(OFFLINE_AFTER_S + 1.0)
-        status, said = await end(world, "stop", 2)
-        assert status == 409 and "set 0 misses" in said["message"]
+        status, reply = await end(world, "stop", 2)
+        assert status == 409 and "set 0 needs" in reply["message"]
         assert await put(world) == 200 and world.boxes[2].serving
-        status, said = await end(world, "stop", 4)
-        assert status == 503 and "node4:9002 does not answer" in said["message"]
+        status, reply = await end(world, "stop", 4)
+        assert status == 503 and "node4:9002 is not responding" in reply["message"]
         assert (await end(world, "stop", 9))[0] == 400
         assert (await end(world, "restart", 2, force=True))[0] == 202
         await world.until(lambda: not world.boxes[2].serving, 10)
@@ -111,8 +115,8 @@ def test_stopped_node_stays_down_and_blocks_further_stops() -> None:
         await start(world)
         status, before = await standing(world, 2)
         assert status == 200 and before["takes_writes"]
-        status, said = await end(world, "stop", 2)
-        assert status == 202 and said["incarnation"] == before["incarnation"]
+        status, reply = await end(world, "stop", 2)
+        assert status == 202 and reply["incarnation"] == before["incarnation"]
         await world.until(lambda: world.boxes[2].life is None, 10)
         await asyncio.sleep(LOCK_LEASE_S + 1.0)  # until the stop's lock has expired
         assert world.boxes[2].life is None

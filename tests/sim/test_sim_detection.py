@@ -17,6 +17,8 @@ from node.rpc.methods import Method
 from tests.sim.branch import branch
 from tests.sim.world import World, simulate
 
+pytestmark = pytest.mark.system
+
 GONE = 3
 SUSPECT_S, DEAD_S = 2.0, 3.0
 USED_AGAIN_S = 2.0  # from its first heartbeat
@@ -40,7 +42,7 @@ def joined(world: World) -> None:
 
 
 Change = Callable[[World], None]
-DEATHS: dict[str, tuple[Change, Change]] = {
+FAILURES: dict[str, tuple[Change, Change]] = {
     "power-off": (lambda w: w.power_off(GONE), lambda w: w.power_on(GONE)),
     "frozen": (lambda w: w.freeze(GONE), lambda w: w.thaw(GONE)),
     "deaf": (lambda w: cut(w, there=True, back=False), joined),
@@ -59,7 +61,7 @@ async def when(world: World, what: Callable[[], bool], bound_s: float) -> float:
     """Returns the time until `what` is true, polling every 10 ms."""
     began = world.now
     while not what():
-        assert world.now - began < bound_s, "it does not come"
+        assert world.now - began < bound_s, "timed out"
         await asyncio.sleep(0.01)
     return world.now - began
 
@@ -92,7 +94,7 @@ def test_node_failure_and_return_are_detected_in_time() -> None:
         suspected_s = await when(world, lambda: all(seen_by(world, n) != "up" for n in others), 9)
         await when(world, lambda: all(seen_by(world, n) == "dead" for n in others), 9)
         dead_s = world.now - began
-        told = [(await task)[0] - began for task in asking]
+        failed = [(await task)[0] - began for task in asking]
         await asyncio.sleep(10.0)
         back(world)
         await when(world, lambda: any(seen_by(world, n) == "up" for n in others), 30)
@@ -117,21 +119,21 @@ def test_node_failure_and_return_are_detected_in_time() -> None:
         return {
             "suspected": suspected_s,
             "dead": dead_s,
-            "told": max(told),
+            "failed": max(failed),
             "used": world.now - first,
         }
 
     async def scenario(world: World) -> None:
         await world.start()
-        for death, (kill, back) in DEATHS.items():
-            found[death] = await branch(die(world, kill, back))
+        for failure, (kill, back) in FAILURES.items():
+            found[failure] = await branch(die(world, kill, back))
 
     simulate(scenario, seed=1)
-    for death, took in found.items():
-        assert took["suspected"] <= SUSPECT_S, (death, took)
-        assert took["dead"] <= DEAD_S, (death, took)
-        assert took["told"] <= took["dead"] + 0.1, (death, took)
-        assert took["used"] <= USED_AGAIN_S, (death, took)
+    for failure, took in found.items():
+        assert took["suspected"] <= SUSPECT_S, (failure, took)
+        assert took["dead"] <= DEAD_S, (failure, took)
+        assert took["failed"] <= took["dead"] + 0.1, (failure, took)
+        assert took["used"] <= USED_AGAIN_S, (failure, took)
 
 
 LOADED_S = 3600.0

@@ -11,6 +11,8 @@ from tests.sim.test_sim_world import got, put
 from tests.sim.watch import collect_tombstones
 from tests.sim.world import World, simulate
 
+pytestmark = pytest.mark.system
+
 LARGE = bytes(range(256)) * 8192
 
 
@@ -69,7 +71,7 @@ def test_rolled_back_drives_resurrect_nothing(drives: int, collected: bool) -> N
 
     world = simulate(scenario, seed=11 + drives)
     assert world.anomalies == []
-    assert sum("is made a new one" in line for line in world.story) == drives
+    assert sum("lost acknowledged writes; rebuilding" in line for line in world.story) == drives
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
@@ -131,7 +133,7 @@ async def forget_while_too_few_know(world: World) -> None:
 def test_rolled_back_drives_are_rebuilt_once_enough_others_return() -> None:
     async def scenario(world: World) -> None:
         await forget_while_too_few_know(world)
-        assert not any("is made a new one" in line for line in world.story)
+        assert not any("lost acknowledged writes; rebuilding" in line for line in world.story)
         world.power_on(4)
         await world.settled(60)
         world.power_off(1)

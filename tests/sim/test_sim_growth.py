@@ -10,6 +10,8 @@ import pytest
 import node.app.engine
 from tests.sim.world import World, simulate
 
+pytestmark = pytest.mark.system
+
 
 def test_identity_majority_counts_nodes_added_during_startup(
     monkeypatch: pytest.MonkeyPatch,

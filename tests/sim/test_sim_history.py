@@ -20,6 +20,8 @@ from tests.sim.history import (
     value_of,
 )
 
+pytestmark = pytest.mark.system
+
 
 def op(text: str) -> Operation:
     """Parses "kind value[/expected] start end [refused]". An end of "-" means an unknown outcome."""
@@ -39,7 +41,7 @@ def op(text: str) -> Operation:
     )
 
 
-def judged(*texts: str) -> bool | None:
+def check(*texts: str) -> bool | None:
     return linearizable([op(text) for text in texts]).fine
 
 
@@ -47,7 +49,7 @@ GOOD = {
     "nothing": (),
     "absent at first": ("read 0 0 1",),
     "a write is read": ("put 1 0 1", "read 1 2 3"),
-    "a read beside a write sees either": ("put 1 0 9", "read 0 1 2", "read 1 3 4"),
+    "a read concurrent with a write sees either": ("put 1 0 9", "read 0 1 2", "read 1 3 4"),
     "an unknown write takes effect late": ("put 1 0 -", "read 0 2 3", "read 1 4 5"),
     "an unknown write never takes effect": ("put 1 0 1", "put 2 2 -", "read 1 3 4"),
     "an unknown delete explains absence": ("put 1 0 1", "delete 0 2 -", "read 0 3 4"),
@@ -67,7 +69,7 @@ BAD = {
         "read 2 3 4",
         "read 1 5 6",
     ),
-    "a value nobody wrote": ("read 7 0 1",),
+    "a value that was never written": ("read 7 0 1",),
     "a deleted object comes back": ("put 1 0 1", "delete 0 2 3", "read 1 4 5"),
     "both replace the same value": ("put 1 0 1", "replace 2/1 2 4", "replace 3/1 2 4"),
     "both create": ("create 1 0 3", "create 2 0 3"),
@@ -84,12 +86,12 @@ BAD = {
 
 @pytest.mark.parametrize("name", GOOD)
 def test_linearizable_history_is_accepted(name: str) -> None:
-    assert judged(*GOOD[name]) is True
+    assert check(*GOOD[name]) is True
 
 
 @pytest.mark.parametrize("name", BAD)
 def test_non_linearizable_history_is_rejected(name: str) -> None:
-    assert judged(*BAD[name]) is False
+    assert check(*BAD[name]) is False
 
 
 _operation = st.builds(

@@ -11,11 +11,13 @@ import pytest
 from node.limits import MIB, MIN_CLIENT_BYTES_PER_S
 from tests.sim.world import World, simulate
 
+pytestmark = pytest.mark.system
+
 
 @pytest.mark.parametrize("seed", range(4))
 def test_direct_writes_survive_power_off_of_all_nodes(seed):
     rng = random.Random(seed)
-    answered, under_way = (rng.randbytes(rng.randrange(2 * MIB, 7 * MIB)) for _ in range(2))
+    answered, in_flight = (rng.randbytes(rng.randrange(2 * MIB, 7 * MIB)) for _ in range(2))
 
     async def scenario(world: World) -> None:
         await world.start()
@@ -23,11 +25,11 @@ def test_direct_writes_survive_power_off_of_all_nodes(seed):
         assert (await request(1, "PUT", "/bucket")).status == 200
         assert (await request(1, "PUT", "/bucket/key", body=answered)).status == 200
         assert all(drive.disk.direct_writes for drive in world.room.drives.values())
-        second = asyncio.ensure_future(request(2, "PUT", "/bucket/key", body=under_way))
+        second = asyncio.ensure_future(request(2, "PUT", "/bucket/key", body=in_flight))
         await asyncio.sleep(rng.uniform(0, 0.03))
         for number in world.boxes:
             world.power_off(number)
-        allowed = [under_way] if (await second).status == 200 else [answered, under_way]
+        allowed = [in_flight] if (await second).status == 200 else [answered, in_flight]
         for number in world.boxes:
             world.power_on(number)
         await world.until(world.all_serving, 60)

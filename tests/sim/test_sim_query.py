@@ -6,6 +6,8 @@ import asyncio
 import json
 from urllib.parse import urlencode
 
+import pytest
+
 from node.guard.policy import ADMIN
 from node.iam_api.actions import ACTIONS
 from node.iam_api.types import Action
@@ -13,6 +15,8 @@ from node.limits import KEY_USE_STORE_INTERVAL_S
 from tests.sim.client import Answer, Client
 from tests.sim.silence import Silence, ports
 from tests.sim.world import World, simulate
+
+pytestmark = pytest.mark.system
 
 HERE = 1
 BOUND_S = ADMIN["query"].total_s
@@ -114,8 +118,8 @@ def test_key_last_use_survives_power_off_of_all_nodes() -> None:
             world.power_on(number)
         await world.until(world.all_serving, 60)
         await world.settled(60)
-        said = await post(world, 3, "GetAccessKeyLastUsed", world.client, AccessKeyId=key)
-        assert "<UserName>anna</UserName>" in said and "<LastUsedDate>2023-11-14T" in said
-        assert "<ServiceName>sts</ServiceName>" in said
+        reply = await post(world, 3, "GetAccessKeyLastUsed", world.client, AccessKeyId=key)
+        assert "<UserName>anna</UserName>" in reply and "<LastUsedDate>2023-11-14T" in reply
+        assert "<ServiceName>sts</ServiceName>" in reply
 
     assert simulate(scenario, seed=1).anomalies == []

@@ -9,6 +9,8 @@ import pytest
 from tests.sim.test_sim_world import put
 from tests.sim.world import Box, World, simulate
 
+pytestmark = pytest.mark.system
+
 LARGE = bytes(1_200_000)
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(1, 12))]
 

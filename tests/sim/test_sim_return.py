@@ -11,6 +11,8 @@ from locks.messages import LockMode
 from tests.sim.test_sim_world import got, put
 from tests.sim.world import World, simulate
 
+pytestmark = pytest.mark.system
+
 GONE = 4
 REPAIR_BEGINS_S = 5.0
 SERVES_S = 6.0  # from the start of the last node's process; less than a lock lease

@@ -10,6 +10,8 @@ from tests.sim.__main__ import Report, main, run_budget, seconds, story_of
 from tests.sim.hash_seeds import printed_under
 from tests.sim.scenario import Plan, Result, run_seed
 
+pytestmark = pytest.mark.system
+
 SHORT = Plan(storm_s=12.0)
 BUDGET_S = float(os.environ.get("HOLDFAST_SIM_BUDGET_S", "75"))
 
@@ -67,4 +69,4 @@ def test_one_seed_can_be_run_by_its_number(
     status = main(["--seed", "12"])
     shown = capsys.readouterr().out
     assert status == 0, shown
-    assert "the node serves" in shown and "histories        10 checked" in shown
+    assert "node serving" in shown and "histories        10 checked" in shown

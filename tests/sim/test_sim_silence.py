@@ -27,7 +27,7 @@ from tests.sim.held import held
 from tests.sim.silence import Call, Ports, Silence, ports
 from tests.sim.world import World, simulate
 
-pytestmark = pytest.mark.timeout(600)  # many short runs
+pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]  # many short runs
 
 HERE = 1  # the node that receives the requests
 RELEASED_S = LOCK_LEASE_S + 3.0  # a lock whose release is lost expires with its lease
@@ -77,10 +77,10 @@ class Stage:
 
     async def calm(self, number: int) -> None:
         """Stops a node's background work, so that all its recorded calls belong to the request."""
-        await self.world.on(number, self._end_own_business(number))
+        await self.world.on(number, self._stop_background_work(number))
         self.ports.listen(self.world, number)
 
-    async def _end_own_business(self, number: int) -> None:
+    async def _stop_background_work(self, number: int) -> None:
         running: Any = self.world.boxes[number].node
         await running.engine.runner.stop()
         await running.engine.identity.close()
@@ -105,17 +105,17 @@ class Stage:
 
     async def listen(self, work: Callable[[], Awaitable[Any]]) -> tuple[Any, dict[Call, set[str]]]:
         """Runs `work` without faults. Returns its result, and the calls made with their targets."""
-        self.ports.heard.clear()
+        self.ports.seen.clear()
         result = await work()
         await asyncio.sleep(1.0)  # work that follows the response
-        return result, dict(self.ports.heard)
+        return result, dict(self.ports.seen)
 
     async def leftovers(self) -> list[str]:
         """Returns the resources still held, first during the hang and then after it."""
         during = await self._until_released(but_buffers=True)
         self.ports.speak()
         after = await self._until_released(but_buffers=False)
-        return [f"held in silence: {name}" for name in during] + [f"held: {n}" for n in after]
+        return [f"held during the hang: {name}" for name in during] + [f"held: {n}" for n in after]
 
     async def _until_released(self, *, but_buffers: bool) -> list[str]:
         until = self.world.now + RELEASED_S
@@ -141,7 +141,7 @@ class Stage:
             wrong.append(f"{answer.status} {answer.error} {answer.body[:160]!r}, not {healthy}")
         wrong += await self.leftovers()
         wrong += self.world.anomalies
-        return Verdict(f"{ask.name} while {told(silence)}", took_s, wrong)
+        return Verdict(f"{ask.name} while {describe(silence)}", took_s, wrong)
 
 
 def _is_refusal(answer: Answer, silence: Silence, ask: Ask) -> bool:
@@ -153,14 +153,14 @@ def _is_refusal(answer: Answer, silence: Silence, ask: Ask) -> bool:
     )
 
 
-def told(silence: Silence) -> str:
-    return f"{silence.call} is silent {f'at {silence.place}' if silence.place else 'everywhere'}"
+def describe(silence: Silence) -> str:
+    return f"{silence.call} hangs {f'at {silence.place}' if silence.place else 'everywhere'}"
 
 
-def silences(heard: dict[Call, set[str]], world: World) -> list[Silence]:
+def silences(seen: dict[Call, set[str]], world: World) -> list[Silence]:
     """Returns a hang of each call everywhere, and at a single other node or drive."""
     found = []
-    for call, places in sorted(heard.items()):
+    for call, places in sorted(seen.items()):
         found.append(Silence(call=call))
         others = sorted(places - {world.boxes[HERE].name})
         if others and call.port != "cpu":
@@ -182,9 +182,9 @@ async def cases(stage: Stage) -> list[Case]:
     found = []
     app = await stage.world.boxes[HERE].served(CONSOLE_PORT)[1].application()
     for ask in (*s3_asks(stage.upload_id, stage.etag), *console_asks(app)):
-        (answer, _), heard = await branch(stage.listen(partial(stage.ask, ask)))
+        (answer, _), seen = await branch(stage.listen(partial(stage.ask, ask)))
         assert answer.status not in (0, 500, 503), (ask, answer)
-        found += [Case(ask, answer.status, silence) for silence in silences(heard, stage.world)]
+        found += [Case(ask, answer.status, silence) for silence in silences(seen, stage.world)]
     return found
 
 
@@ -197,7 +197,7 @@ def sampled(every: list[Case], seed: int) -> list[Case]:
     return [rng.choice(group) for group in alike.values()]
 
 
-async def judge(stage: Stage, seed: int | None) -> list[Verdict]:
+async def run_cases(stage: Stage, seed: int | None) -> list[Verdict]:
     """Runs the cases sampled with `seed`, or all."""
     every = await cases(stage)
     assert len(every) > 400, "the tables or the calls they reach have gone"
@@ -223,13 +223,13 @@ def complaints(verdicts: list[Verdict]) -> list[str]:
 
 
 def test_sampled_requests_end_in_time_when_a_call_hangs() -> None:
-    assert complaints(run(lambda stage: judge(stage, seed=1))) == []
+    assert complaints(run(lambda stage: run_cases(stage, seed=1))) == []
 
 
 @pytest.mark.full
 @pytest.mark.timeout(1800)
 def test_every_request_ends_in_time_when_any_call_hangs() -> None:
-    assert complaints(run(lambda stage: judge(stage, seed=None))) == []
+    assert complaints(run(lambda stage: run_cases(stage, seed=None))) == []
 
 
 _CHECK = Call("drive", "Check")  # the periodic health check, not part of a job
@@ -251,13 +251,13 @@ async def make_work(stage: Stage) -> None:
     await restart(stage, HERE)
     for number, box in world.boxes.items():
         box.wall_offset_s = LATER_S
-        await world.on(number, look_around(box.node))
+        await world.on(number, refresh_job_state(box.node))
     world.engine(HERE).census.request()
     await asyncio.sleep(5.0)
     stage.rest = held(world)
 
 
-async def look_around(running: Any) -> None:
+async def refresh_job_state(running: Any) -> None:
     """Refreshes the state that jobs depend on: the peers' drives, and whether repair is paused."""
     runner = running.engine.runner
     for peer in running.peers.peers:
@@ -294,11 +294,11 @@ async def jobs(stage: Stage, seed: int | None) -> list[Verdict]:
             wrong = [f"took {took_s:.1f} s"] if late else []
             wrong += await stage.leftovers()
             wrong += stage.world.anomalies
-            return Verdict(f"job {job.name} while {told(silence)}", took_s, wrong)
+            return Verdict(f"job {job.name} while {describe(silence)}", took_s, wrong)
 
-        _, heard = await branch(stage.listen(once))
-        heard.pop(_CHECK, None)
-        chosen = silences(heard, stage.world)
+        _, seen = await branch(stage.listen(once))
+        seen.pop(_CHECK, None)
+        chosen = silences(seen, stage.world)
         if seed is not None:
             chosen = random.Random(f"{seed}/{job.name}").sample(chosen, min(2, len(chosen)))
         found += [await branch(play(silence)) for silence in chosen]
@@ -335,7 +335,7 @@ async def starts(stage: Stage) -> list[Verdict]:
 
     async def healthy() -> None:
         await come_back(stage)
-        stage.ports.heard.clear()
+        stage.ports.seen.clear()
         await world.until(lambda: world.boxes[BACK].serving, START_S)
 
     async def play(silence: Silence) -> Verdict:
@@ -358,10 +358,10 @@ async def starts(stage: Stage) -> list[Verdict]:
         except TimeoutError:
             wrong.append(f"does not serve {START_S:.0f} s after: {world.unrest()[:3]}")
         wrong += world.anomalies
-        return Verdict(f"a start while {told(silence)}", world.now - began, wrong)
+        return Verdict(f"a start while {describe(silence)}", world.now - began, wrong)
 
-    _, heard = await branch(stage.listen(healthy))
-    return [await branch(play(silence)) for silence in silences(heard, world)]
+    _, seen = await branch(stage.listen(healthy))
+    return [await branch(play(silence)) for silence in silences(seen, world)]
 
 
 def test_node_starts_once_a_hung_call_returns() -> None:
@@ -391,10 +391,10 @@ async def stops(stage: Stage) -> list[Verdict]:
         asking.cancel()
         await asyncio.sleep(RELEASED_S)
         wrong += [f"held: {n}" for n in held(world) - stage.rest if n.endswith(" locks")]
-        return Verdict(f"a stop while {told(silence)}", took_s, wrong)
+        return Verdict(f"a stop while {describe(silence)}", took_s, wrong)
 
-    _, heard = await branch(stage.listen(partial(stage.ask, upload)))
-    return [await branch(play(Silence(call=call))) for call in sorted(heard)]
+    _, seen = await branch(stage.listen(partial(stage.ask, upload)))
+    return [await branch(play(Silence(call=call))) for call in sorted(seen)]
 
 
 def test_node_stops_in_time_when_any_call_hangs() -> None:

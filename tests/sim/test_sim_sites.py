@@ -8,6 +8,8 @@ import pytest
 
 from tests.sim.world import World, simulate
 
+pytestmark = pytest.mark.system
+
 ROUND_TRIP_S = 0.04
 BODIES = {"small": 1000, "large": 3 * 1024 * 1024}
 

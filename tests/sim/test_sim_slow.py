@@ -15,6 +15,8 @@ from node.status.cluster_view import ClusterView
 from tests.sim.branch import branch
 from tests.sim.world import World, simulate
 
+pytestmark = pytest.mark.system
+
 HERE = 1
 KNOWN_AFTER_S = 5.0
 MEASURED_S = 4.0

@@ -13,6 +13,8 @@ import pytest
 
 from tests.sim.world import World, simulate
 
+pytestmark = pytest.mark.system
+
 ROOT = Path(__file__).parents[2]
 PRODUCT = tuple(f"{ROOT / package}/" for package in ("node", "erasure", "locks", "iam"))
 REQUESTS = 40

@@ -6,6 +6,8 @@ import pytest
 
 from tests.sim.scenario import Plan, run_seed
 
+pytestmark = pytest.mark.system
+
 
 @pytest.mark.timeout(300)
 def test_repeatedly_killed_workers_cause_no_anomaly() -> None:

@@ -10,6 +10,8 @@ from tests.sim.hash_seeds import printed_under
 from tests.sim.loop import Deadlock, Spinning, run
 from tests.sim.world import World, simulate
 
+pytestmark = pytest.mark.system
+
 
 async def put(world: World, number: int, key: str, body: bytes) -> None:
     answer = await world.client.request(number, "PUT", f"/bucket/{key}", body=body)
@@ -40,7 +42,7 @@ async def first_steps(world: World) -> None:
 def test_nodes_bootstrap_serve_lose_power_and_return() -> None:
     world = simulate(first_steps, seed=1)
     assert world.anomalies == []
-    assert any("the node serves" in line for line in world.story)
+    assert any("node serving" in line for line in world.story)
 
 
 def test_power_off_of_all_nodes_loses_no_acknowledged_write() -> None:

@@ -17,7 +17,7 @@ from node.quorum.sets import SetView
 if TYPE_CHECKING:
     from tests.sim.world import Box, World
 
-LOOK_S = 0.25
+POLL_INTERVAL_S = 0.25
 
 
 class LeaseWatch:
@@ -30,11 +30,11 @@ class LeaseWatch:
 
     async def run(self) -> None:
         try:
-            await self._look()
+            await self._poll()
         finally:
             self.alone_since.clear()  # no longer updated
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         while True:
             for number, box in self.world.boxes.items():
                 if self._alone(number):
@@ -45,7 +45,7 @@ class LeaseWatch:
                     self._lockers[number] = box.life
                     assert box.life is not None
                     box.life.spawn(self._lock(number, box))
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
     def _alone(self, number: int) -> bool:
         """Returns whether the node cannot reach a quorum of lock servers."""
@@ -66,7 +66,7 @@ class LeaseWatch:
     async def _lock(self, number: int, box: Box) -> None:
         service = self.world.engine(number).lock_service
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
             try:
                 deadline = self.world.now + 5.0
                 held = await service.acquire((f"sim/{number}",), LockMode.WRITE, deadline)
@@ -75,15 +75,17 @@ class LeaseWatch:
             async with held:
                 won_at = self.world.now
                 while self.world.now < won_at + 30.0 and held.valid():
-                    self._judge(number, box, won_at)
-                    await asyncio.sleep(LOOK_S)
+                    self._check(number, box, won_at)
+                    await asyncio.sleep(POLL_INTERVAL_S)
 
-    def _judge(self, number: int, box: Box, won_at: float) -> None:
+    def _check(self, number: int, box: Box, won_at: float) -> None:
         since = self.alone_since.get(number, self.world.now)
         alone_s = self.world.now - since
         # A lock won since then shows that a quorum was reachable after all.
         if alone_s > LOCK_LEASE_S + 0.5 and won_at <= since:
-            self.world.wrong(f"{box.name} believes in a lock after {alone_s:.1f} s alone")
+            self.world.wrong(
+                f"{box.name} considers a lock valid after {alone_s:.1f} s in isolation"
+            )
 
 
 async def collect_tombstones(world: World) -> None:
@@ -92,7 +94,7 @@ async def collect_tombstones(world: World) -> None:
     by_id = {box_drive_id(world, path): path for path in world.room.drives}
     while True:
         await asyncio.sleep(0.05)
-        for key, epoch in _ripe(world):
+        for key, epoch in _collectable(world):
             for drive_id in view.drive_of:
                 number = int(by_id[drive_id].split("/")[1].removeprefix("node"))
                 box = world.boxes[number]
@@ -119,12 +121,12 @@ async def _quietly(ask: object) -> None:
         return
 
 
-def _ripe(world: World) -> list[tuple[bytes, bytes]]:
+def _collectable(world: World) -> list[tuple[bytes, bytes]]:
     """Returns the keys for which every drive holds only a tombstone."""
     counts: dict[tuple[bytes, bytes], int] = {}
     for drive in world.room.drives.values():
         catalog = drive.process.catalog if drive.process is not None else None
-        if catalog is None or drive.log.ends:
+        if catalog is None or drive.log.unsynced:
             return []
         for row, _ in catalog.engine.scan(b"r", b"s"):
             register = catalog.load(row[1:])

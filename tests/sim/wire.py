@@ -13,7 +13,7 @@ import collections
 import contextvars
 import random
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 from node.errors import HoldfastError, TargetFailed
@@ -418,7 +418,6 @@ class SimPulse:
     life: Life
     name: str
     _stopped: bool = False
-    _under_way: dict[str, int] = field(default_factory=dict)
     _make: Callable[[str], bytes] | None = None
     _answered: Callable[[str, bytes, float], None] | None = None
 

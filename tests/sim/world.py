@@ -163,7 +163,7 @@ class World:
         self.names = tuple(f"node{n}:9002" for n in range(1, nodes + 1))
         self.network = Network(self.names, random.Random(f"{seed}/wire"))
         self.room = DriveRoom(seed)
-        self.room.on_verb = self._verb
+        self.room.on_verb = self._drive_op
         self.room.on_line = lambda line: self.tell("drive", line)
         self.boxes: dict[int, Box] = {}
         for number, name in enumerate(self.names, 1):
@@ -294,7 +294,7 @@ class World:
         if box.life is not None and box.life.frozen and box.life.alive:
             for life in (box.life, *box.workers):
                 life.thaw()
-            self.tell(box.name, "goes on")
+            self.tell(box.name, "thawed")
 
     def _end(self, box: Box) -> None:
         if box.life is not None:
@@ -375,7 +375,7 @@ class World:
             may_be_taken=lambda _path: True,
         )
 
-    def _verb(self, drive: SimDrive, frame: bytes) -> None:
+    def _drive_op(self, drive: SimDrive, frame: bytes) -> None:
         self.on_verb(int(drive.path.split("/")[1].removeprefix("node")), drive, frame)
 
     def drive(self, number: int, disk: int) -> SimDrive:
@@ -438,11 +438,11 @@ class World:
             return [f"{drive.path} is not open"]
         found = []
         if catalog.in_doubt:
-            found.append(f"{drive.path}: {len(catalog.in_doubt)} undecided")
+            found.append(f"{drive.path}: {len(catalog.in_doubt)} in doubt")
         if catalog.queue_depth:
             found.append(f"{drive.path}: {catalog.queue_depth} to repair")
         if catalog.rebuilding:
-            found.append(f"{drive.path}: is filling")
+            found.append(f"{drive.path}: rebuilding")
         return found
 
     async def finish(self) -> None:
@@ -560,7 +560,5 @@ def simulate(
     world.final_trace = trace
     world.virtual_s = loop.time()
     for problem in loop.problems:
-        world.anomalies.append(
-            f"nobody looked at: {problem.get('message')} {problem.get('exception')!r}"
-        )
+        world.anomalies.append(f"unhandled: {problem.get('message')} {problem.get('exception')!r}")
     return world
