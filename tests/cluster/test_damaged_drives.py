@@ -1,6 +1,6 @@
 """Checks that clients get correct data and redundancy is restored after drive files are corrupted or rolled back.
 
-Each case damages the drives of one or two killed nodes and restarts them. tests/sim/test_sim_forgotten.py covers
+Each case damages the drives of one or two killed nodes and restarts them. tests/sim/test_sim_rollback.py covers
 collected tombstones and writes in flight.
 """
 

@@ -16,7 +16,7 @@ from node.s3.messages import header_support
 from node.s3.operations.table import IMPLEMENTED
 from tests.fakes.response_schema import service_model
 from tests.fakes.s3_server import HTTP, ROOT, ROOT_SECRET, S3TestServer, client_of, listening
-from tests.sim.asks import Ask, s3_asks
+from tests.sim.sample_requests import SampleRequest, s3_requests
 
 MODEL = service_model()
 HOST = "127.0.0.1:9000"
@@ -55,7 +55,7 @@ class Recorded(dict[str, str]):
         return super().get(name, default)
 
 
-def send(world: S3TestServer, wanted: Ask) -> httpx.Response:
+def send(world: S3TestServer, wanted: SampleRequest) -> httpx.Response:
     """Signs a request as root and passes it directly to the ASGI application."""
     headers = {"host": HOST, **wanted.headers}
     signature = sign_headers(
@@ -84,8 +84,8 @@ def send(world: S3TestServer, wanted: Ask) -> httpx.Response:
     return world.in_loop(response())
 
 
-def plain(method: str, path: str, body: bytes = b"", **more: Any) -> Ask:
-    return Ask(name="", method=method, path=path, body=body, bound_s=1.0, **more)
+def plain(method: str, path: str, body: bytes = b"", **more: Any) -> SampleRequest:
+    return SampleRequest(name="", method=method, path=path, body=body, timeout_s=1.0, **more)
 
 
 # Valid bodies for operations that read some parameters only after parsing the body.
@@ -113,7 +113,7 @@ def world() -> Iterator[S3TestServer]:
         yield server
 
 
-def example(world: S3TestServer, operation: str) -> Ask:
+def example(world: S3TestServer, operation: str) -> SampleRequest:
     """Prepares the server for a valid request of the operation, and returns that request."""
     locked = {"x-amz-bucket-object-lock-enabled": "true"}
     assert send(world, plain("PUT", "/bucket", headers=locked)).status_code == 200
@@ -123,14 +123,14 @@ def example(world: S3TestServer, operation: str) -> Ask:
     upload = begun.text.partition("<UploadId>")[2].partition("<")[0]
     part = (("partNumber", "1"), ("uploadId", upload))
     send(world, plain("PUT", "/bucket/small", b"x", query=part))
-    wanted = next(ask for ask in s3_asks(upload, etag) if ask.name == operation)
+    wanted = next(ask for ask in s3_requests(upload, etag) if ask.name == operation)
     if operation in DOCUMENTS:
         wanted = replace(wanted, body=DOCUMENTS[operation].encode())
     if operation == "ListMultipartUploads":
         wanted = replace(wanted, query=(*wanted.query, ("key-marker", "a")))
     if operation == "GetObjectAttributes":  # needs a multipart object
         completes = next(
-            ask for ask in s3_asks(upload, etag) if ask.name == "CompleteMultipartUpload"
+            ask for ask in s3_requests(upload, etag) if ask.name == "CompleteMultipartUpload"
         )
         assert send(world, completes).status_code == 200
         wanted = replace(wanted, headers={"x-amz-object-attributes": "ObjectParts"})

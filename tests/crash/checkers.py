@@ -7,22 +7,22 @@ from collections.abc import Hashable, Iterable, Mapping
 from node.protocol.record import Kind, decode
 from node.storage_engine.catalog import rows
 from tests.crash.drive import CrashDrive
-from tests.crash.story import Story
-from tests.crash.world import CrashWorld
+from tests.crash.scenario import Scenario
+from tests.crash.world import CrashCluster
 
 DEADLINE_SLACK_S = 1.0
 
 
-class Seen:
+class Observations:
     """The states observed so far in a scenario.
 
     An acknowledged request is visible from its response on. An unacknowledged one may become visible later, but
     then stays visible. After all nodes are back and repair has finished, every node shows the same final state.
     """
 
-    def __init__(self, story: Story, may_be: Iterable[Hashable], because: str) -> None:
-        self._order = list(story.states.values())
-        self._names: Mapping[str, Hashable] = story.states
+    def __init__(self, scenario: Scenario, may_be: Iterable[Hashable], because: str) -> None:
+        self._order = list(scenario.states.values())
+        self._names: Mapping[str, Hashable] = scenario.states
         self._may_be = list(may_be)
         self._because = because
         self._newest: tuple[str, Hashable] | None = None
@@ -52,12 +52,12 @@ class Seen:
         return repr(state)
 
 
-async def look(
-    world: CrashWorld, story: Story, seen: Seen, when: str, *, final: bool = False
+async def observe(
+    world: CrashCluster, scenario: Scenario, seen: Observations, when: str, *, final: bool = False
 ) -> None:
     """Reads the state from every online node. With `final`, the first state observed must never change."""
-    for number in world.lit():
-        state = await story.look(world, number)
+    for number in world.online():
+        state = await scenario.observe(world, number)
         seen.add(state, f"node {number}, {when},")
         seen.final |= final
 
@@ -66,20 +66,20 @@ def ended_in_time(took_s: float, allowed_s: float) -> None:
     assert took_s <= allowed_s + DEADLINE_SLACK_S, f"the request took {took_s:.1f} s"
 
 
-def locks_free(world: CrashWorld) -> None:
+def locks_free(world: CrashCluster) -> None:
     for node in world.up():
         table = node.engine.locks.table
         held = [entry.resource for entry in table.snapshot(world.clock.monotonic())]
         assert not table.size and not table.waiters, f"{node.name} still locks {held}"
 
 
-def buffers_free(world: CrashWorld) -> None:
+def buffers_free(world: CrashCluster) -> None:
     for node in world.up():
         used = node.arena.size_bytes - node.arena.free_bytes
         assert not used, f"{node.name} holds {used} bytes of buffers"
 
 
-def no_leftovers(world: CrashWorld) -> None:
+def no_leftovers(world: CrashCluster) -> None:
     """Checks that no drive holds in-doubt writes, staged or orphaned files, or queued repairs."""
     found: list[str] = []
     for node in world.up():
@@ -89,7 +89,7 @@ def no_leftovers(world: CrashWorld) -> None:
     assert not found, "\n".join(found)
 
 
-def registers_agree(world: CrashWorld) -> None:
+def registers_agree(world: CrashCluster) -> None:
     """Checks that all drives hold the same single version of each key, and only the shard files that it references."""
     versions: dict[bytes, dict[tuple[bytes, ...], list[str]]] = {}
     remaining: list[str] = []
@@ -124,7 +124,7 @@ def registers_agree(world: CrashWorld) -> None:
     assert not remaining, "\n".join(remaining)
 
 
-def no_orphaned_parts(world: CrashWorld) -> None:
+def no_orphaned_parts(world: CrashCluster) -> None:
     """Checks that finished uploads left no part or upload records."""
     drive = world.up()[0].drives[0]
     found = []
@@ -138,8 +138,8 @@ def no_orphaned_parts(world: CrashWorld) -> None:
     assert not found, f"an upload that has ended left {found}"
 
 
-async def whole(world: CrashWorld) -> None:
+async def fully_redundant(world: CrashCluster) -> None:
     """Checks with a redundancy scan that every object has all its shards."""
-    census = await world.census(world.lit()[0])
+    census = await world.census(world.online()[0])
     lacking = [(short.key, sorted(short.missed)) for short in census.lacking]
     assert census.whole, f"missing shards: {lacking}, objects by shards {dict(census.by_shards)}"

@@ -30,7 +30,7 @@ _READING = frozenset(
 class Watch(Protocol):
     """Counts the operations of a drive."""
 
-    def before(self, label: str, tells: bool) -> bool:
+    def before(self, label: str, visible: bool) -> bool:
         """Returns False if the power was cut, so the operation must not run."""
         ...
 
@@ -38,7 +38,7 @@ class Watch(Protocol):
 
 
 class _NoWatch:
-    def before(self, label: str, tells: bool) -> bool:
+    def before(self, label: str, visible: bool) -> bool:
         return True
 
     def after(self) -> None:

@@ -43,7 +43,7 @@ class Unsynced(enum.StrEnum):
     TORN = "torn"  # each drive keeps a random prefix, seeded by the point
 
 
-class Back(enum.StrEnum):
+class Restart(enum.StrEnum):
     EARLY = "early"  # the node restarts before the first read
     LATE = "late"  # the node restarts after all other nodes were read
 
@@ -55,7 +55,7 @@ class Event:
     kind: Kind
     k: int
     label: str
-    tells: bool
+    visible: bool
     unsynced: int  # unsynced items just before the event
 
 
@@ -68,22 +68,26 @@ class Point:
     k: int
     when: When
     unsynced: Unsynced
-    back: Back
+    restart: Restart
 
     def __str__(self) -> str:
-        return ":".join((self.victim, self.kind, str(self.k), self.when, self.unsynced, self.back))
+        return ":".join(
+            (self.victim, self.kind, str(self.k), self.when, self.unsynced, self.restart)
+        )
 
     @classmethod
     def parse(cls, text: str) -> Point:
-        victim, kind, k, when, unsynced, back = text.split(":")
-        return cls(Victim(victim), Kind(kind), int(k), When(when), Unsynced(unsynced), Back(back))
+        victim, kind, k, when, unsynced, restart = text.split(":")
+        return cls(
+            Victim(victim), Kind(kind), int(k), When(when), Unsynced(unsynced), Restart(restart)
+        )
 
 
 def _moments(events: Iterable[Event]) -> Iterator[tuple[Kind, int, When, int]]:
     """Yields (kind, k, when, unsynced) for each moment that other nodes can distinguish."""
     last: Event | None = None
     for event in events:
-        if event.tells:
+        if event.visible:
             yield event.kind, event.k, When.BEFORE, event.unsynced
             last = event
     if last is not None:
@@ -97,8 +101,8 @@ def distinct(victim: Victim, events: Iterable[Event]) -> Iterator[Point]:
         if unsynced:
             other = Unsynced.TORN if unsynced > 1 and k % 3 == 0 else Unsynced.KEPT
         lost_first = k % 2 == 0
-        yield Point(victim, kind, k, when, Unsynced.LOST if lost_first else other, Back.EARLY)
-        yield Point(victim, kind, k, when, other if lost_first else Unsynced.LOST, Back.LATE)
+        yield Point(victim, kind, k, when, Unsynced.LOST if lost_first else other, Restart.EARLY)
+        yield Point(victim, kind, k, when, other if lost_first else Unsynced.LOST, Restart.LATE)
 
 
 def thinned(points: Iterable[Point]) -> Iterator[Point]:
@@ -115,13 +119,13 @@ def every(victim: Victim, events: Iterable[Event]) -> Iterator[Point]:
         # The unsynced items of the other nodes were not counted.
         count = len(Unsynced) if victim is Victim.ALL else min(len(Unsynced), unsynced + 1)
         for outcome in (Unsynced.LOST, Unsynced.KEPT, Unsynced.TORN)[:count]:
-            for back in Back:
-                yield Point(victim, kind, k, when, outcome, back)
+            for restart in Restart:
+                yield Point(victim, kind, k, when, outcome, restart)
 
 
 def pairs(events: Sequence[Event], rng: random.Random, count: int) -> Iterator[tuple[Point, Point]]:
     """Yields random pairs of points. The first hits the coordinator, and the second is counted from the first."""
-    telling = [event for event in events if event.tells]
+    telling = [event for event in events if event.visible]
     for _ in range(count):
         event = rng.choice(telling)
         first = Point(
@@ -137,5 +141,5 @@ def pairs(events: Sequence[Event], rng: random.Random, count: int) -> Iterator[t
         yield first, second
 
 
-def _outcome(rng: random.Random) -> tuple[Unsynced, Back]:
-    return rng.choice(list(Unsynced)), rng.choice(list(Back))
+def _outcome(rng: random.Random) -> tuple[Unsynced, Restart]:
+    return rng.choice(list(Unsynced)), rng.choice(list(Restart))

@@ -15,9 +15,9 @@ from unittest import mock
 
 from node.errors import HoldfastError, Unavailable
 from tests.crash import checkers
-from tests.crash.points import Back, Event, Point, Victim
-from tests.crash.story import INLINE_SHARD_BYTES, PART_BYTES, STRIPE_BYTES, Story
-from tests.crash.world import COORDINATOR, OTHER, CrashWorld, Meter
+from tests.crash.points import Event, Point, Restart, Victim
+from tests.crash.scenario import INLINE_SHARD_BYTES, PART_BYTES, STRIPE_BYTES, Scenario
+from tests.crash.world import COORDINATOR, OTHER, CrashCluster, EventCounter
 from tests.fakes.in_process_cluster import REQUEST_TIMEOUT_S, NodePoweredOff, simulate_with
 
 QUIET_S = 5.0  # until the preparation is finished and durable
@@ -43,15 +43,15 @@ class Outcome:
     took_s: float = 0.0
 
 
-def metered(victim: Victim) -> int:
+def victim_node(victim: Victim) -> int:
     return OTHER if victim is Victim.OTHER else COORDINATOR
 
 
-async def act(world: CrashWorld, story: Story) -> Outcome:
+async def act(world: CrashCluster, scenario: Scenario) -> Outcome:
     outcome = Outcome()
     began = world.clock.monotonic()
     try:
-        promised = await story.act(world)
+        promised = await scenario.act(world)
         outcome.acknowledged = True
         outcome.promised = promised or "new"
     except NodePoweredOff:
@@ -62,52 +62,52 @@ async def act(world: CrashWorld, story: Story) -> Outcome:
     return outcome
 
 
-async def play(world: CrashWorld, story: Story, meter: Meter) -> Outcome:
+async def play(world: CrashCluster, scenario: Scenario, counter: EventCounter) -> Outcome:
     """Runs the scenario's request and the work that follows its response."""
-    world.meters.append(meter)
-    await story.prepare(world)
+    world.counters.append(counter)
+    await scenario.prepare(world)
     await asyncio.sleep(QUIET_S)
-    meter.counting = True
-    outcome = await act(world, story)
+    counter.counting = True
+    outcome = await act(world, scenario)
     await asyncio.sleep(TAIL_S)
-    if meter.point is None:
-        meter.counting = False
+    if counter.point is None:
+        counter.counting = False
     world.trace(f"client result: {_describe(outcome)}")
     return outcome
 
 
 async def check(
-    world: CrashWorld,
-    story: Story,
+    world: CrashCluster,
+    scenario: Scenario,
     point: Point | None,
     outcome: Outcome,
-    seen: checkers.Seen | None = None,
+    seen: checkers.Observations | None = None,
 ) -> None:
     """Restarts the nodes, runs repair and checks all invariants."""
     checkers.ended_in_time(outcome.took_s, REQUEST_TIMEOUT_S)
     if seen is None:
-        seen = _expected(story, point, outcome)
-    if point is not None and point.back is Back.LATE and world.lit():
-        await checkers.look(world, story, seen, "before the restart")
-    if story.retry is not None and not outcome.acknowledged:
-        if not world.lit():
+        seen = _expected(scenario, point, outcome)
+    if point is not None and point.restart is Restart.LATE and world.online():
+        await checkers.observe(world, scenario, seen, "before the restart")
+    if scenario.retry is not None and not outcome.acknowledged:
+        if not world.online():
             await world.all_on()
-        await story.retry(world)
+        await scenario.retry(world)
         outcome = Outcome(acknowledged=True)
-        seen = _expected(story, point, outcome)
+        seen = _expected(scenario, point, outcome)
     await world.all_on()
-    await checkers.look(world, story, seen, "with every node back")
-    await world.mend()
-    await checkers.look(world, story, seen, "after repair", final=True)
-    if story.last is not None:
-        await story.last(world)
-        await world.mend()
-    if story.has_upload:
+    await checkers.observe(world, scenario, seen, "with every node back")
+    await world.repair_all()
+    await checkers.observe(world, scenario, seen, "after repair", final=True)
+    if scenario.last is not None:
+        await scenario.last(world)
+        await world.repair_all()
+    if scenario.has_upload:
         await world.sweep_uploads()
     await asyncio.sleep(SETTLED_S)
     checkers.locks_free(world)
     checkers.buffers_free(world)
-    await checkers.whole(world)
+    await checkers.fully_redundant(world)
     world.age()
     checkers.no_leftovers(world)
     checkers.registers_agree(world)
@@ -115,20 +115,20 @@ async def check(
 
 
 def _expected(
-    story: Story, point: Point | None, outcome: Outcome, *, two: bool = False
-) -> checkers.Seen:
+    scenario: Scenario, point: Point | None, outcome: Outcome, *, two: bool = False
+) -> checkers.Observations:
     if outcome.acknowledged:
         # A client that saw the old state has no guarantee: a write in flight may still commit.
-        names = list(story.states)
-        may_be = [story.states[name] for name in names[names.index(outcome.promised) :]]
-        return checkers.Seen(story, may_be, f"{outcome.promised} was acknowledged")
+        names = list(scenario.states)
+        may_be = [scenario.states[name] for name in names[names.index(outcome.promised) :]]
+        return checkers.Observations(scenario, may_be, f"{outcome.promised} was acknowledged")
     if not two and (point is None or point.victim is Victim.OTHER):
         raise AssertionError(
             f"the request failed although its node was healthy: {outcome.error!r}"
         ) from outcome.error
     if outcome.error is not None and not isinstance(outcome.error, Unavailable):
         raise AssertionError(f"unexpected error: {outcome.error!r}") from outcome.error
-    return checkers.Seen(story, story.states.values(), "the outcome is unknown")
+    return checkers.Observations(scenario, scenario.states.values(), "the outcome is unknown")
 
 
 def _describe(outcome: Outcome) -> str:
@@ -137,79 +137,83 @@ def _describe(outcome: Outcome) -> str:
     return "no response" if outcome.node_lost else f"{outcome.error!r} after {outcome.took_s:.1f} s"
 
 
-def events_of(story: Story, victim: Victim) -> list[Event]:
+def events_of(scenario: Scenario, victim: Victim) -> list[Event]:
     """Runs the scenario without faults and returns the events of the victim node."""
     found: list[Event] = []
 
-    async def run(world: CrashWorld) -> None:
-        meter = Meter(world, metered(victim))
-        outcome = await play(world, story, meter)
+    async def run(world: CrashCluster) -> None:
+        counter = EventCounter(world, victim_node(victim))
+        outcome = await play(world, scenario, counter)
         if not outcome.acknowledged:
             raise AssertionError("the scenario fails without faults") from outcome.error
-        found.extend(meter.events)
+        found.extend(counter.events)
 
-    _simulate(run, story)
+    _simulate(run, scenario)
     return found
 
 
-def crash(story: Story, point: Point | None, trace: Any = None) -> None:
+def crash(scenario: Scenario, point: Point | None, trace: Any = None) -> None:
     """Runs the scenario with a power-off at `point`, if any. A failure carries the replay command as a note."""
 
-    async def run(world: CrashWorld) -> None:
+    async def run(world: CrashCluster) -> None:
         if trace is not None:
             world.trace = trace
-        meter = Meter(world, COORDINATOR if point is None else metered(point.victim), point)
-        outcome = await play(world, story, meter)
-        assert point is None or meter.cut, "the scenario has no such point"
-        await check(world, story, point, outcome)
+        counter = EventCounter(
+            world, COORDINATOR if point is None else victim_node(point.victim), point
+        )
+        outcome = await play(world, scenario, counter)
+        assert point is None or counter.cut, "the scenario has no such point"
+        await check(world, scenario, point, outcome)
 
     try:
-        _simulate(run, story)
+        _simulate(run, scenario)
     except BaseException as error:
-        error.add_note(f"replay: python -m tests.crash {story.name}@{point}")
+        error.add_note(f"replay: python -m tests.crash {scenario.name}@{point}")
         raise
 
 
-def crash_twice(story: Story, first: Point, second: Point, trace: Any = None) -> None:
+def crash_twice(scenario: Scenario, first: Point, second: Point, trace: Any = None) -> None:
     """Runs the scenario with a second power-off during the request, restart, reads, resolution or repair.
 
     While nodes are offline, 503 is acceptable but contradictory reads are not.
     """
 
-    async def run(world: CrashWorld) -> None:
+    async def run(world: CrashCluster) -> None:
         if trace is not None:
             world.trace = trace
-        meter, other = (
-            Meter(world, metered(first.victim), first),
-            Meter(world, metered(second.victim), second),
+        counter, other = (
+            EventCounter(world, victim_node(first.victim), first),
+            EventCounter(world, victim_node(second.victim), second),
         )
-        world.meters.append(other)
-        meter.on_cut = lambda: setattr(other, "counting", True)
-        outcome = await play(world, story, meter)
-        assert meter.cut, "the scenario has no such point"
-        seen = _expected(story, first, outcome, two=True)
-        if first.back is Back.EARLY:
+        world.counters.append(other)
+        counter.on_cut = lambda: setattr(other, "counting", True)
+        outcome = await play(world, scenario, counter)
+        assert counter.cut, "the scenario has no such point"
+        seen = _expected(scenario, first, outcome, two=True)
+        if first.restart is Restart.EARLY:
             await _tolerant(world.all_on())
-        for number in world.lit():
-            await _tolerant(_look_once(world, story, seen, number))
+        for number in world.online():
+            await _tolerant(_look_once(world, scenario, seen, number))
         await _tolerant(world.all_on())
         for node in world.up():
             await _tolerant(world.spawn(node.process, node.engine.resolver.round()))
             await _tolerant(world.spawn(node.process, node.engine.repairs.round()))
         other.counting = False
         await world.all_on()
-        await check(world, story, None, outcome, seen)
+        await check(world, scenario, None, outcome, seen)
 
     try:
-        _simulate(run, story)
+        _simulate(run, scenario)
     except BaseException as error:
-        error.add_note(f"replay: python -m tests.crash {story.name}@{first}+{second}")
+        error.add_note(f"replay: python -m tests.crash {scenario.name}@{first}+{second}")
         raise
 
 
-async def _look_once(world: CrashWorld, story: Story, seen: checkers.Seen, number: int) -> None:
+async def _look_once(
+    world: CrashCluster, scenario: Scenario, seen: checkers.Observations, number: int
+) -> None:
     async with asyncio.timeout(READ_TIMEOUT_S):
-        seen.add(await story.look(world, number), f"node {number}, between two power-offs,")
+        seen.add(await scenario.observe(world, number), f"node {number}, between two power-offs,")
 
 
 async def _tolerant(work: Awaitable[object]) -> None:
@@ -224,7 +228,7 @@ async def _tolerant(work: Awaitable[object]) -> None:
             raise
 
 
-def _simulate(run: Any, story: Story) -> None:
+def _simulate(run: Any, scenario: Scenario) -> None:
     # Garbage collection during each of the thousands of short runs would be wasted.
     collecting = gc.isenabled()
     gc.disable()
@@ -232,7 +236,7 @@ def _simulate(run: Any, story: Story) -> None:
         with contextlib.ExitStack() as stack:
             for name, value in _SIZES.items():
                 stack.enter_context(mock.patch(name, value))
-            simulate_with(CrashWorld, run, **story.options)
+            simulate_with(CrashCluster, run, **scenario.options)
     finally:
         if collecting:
             gc.enable()

@@ -25,11 +25,11 @@ from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
 from tests.crash import checkers
 from tests.crash.drive import CrashDrive
-from tests.crash.points import Back, Point, Unsynced, Victim, When
+from tests.crash.points import Point, Restart, Unsynced, Victim, When
 from tests.crash.run import crash, events_of
-from tests.crash.stories import STORIES
-from tests.crash.story import SMALL_NEW, SMALL_OLD, Story, object_seen
-from tests.crash.world import COORDINATOR, OTHER, CrashWorld
+from tests.crash.scenario import SMALL_NEW, SMALL_OLD, Scenario, observe_object
+from tests.crash.scenarios import SCENARIOS
+from tests.crash.world import COORDINATOR, OTHER, CrashCluster
 from tests.fakes.in_process_cluster import NodeProcess, content
 
 pytestmark = pytest.mark.system
@@ -37,26 +37,29 @@ pytestmark = pytest.mark.system
 
 def moment(label: str, victim: Victim, name: str = "put-inline", nth: int = 0) -> Point:
     """Returns the point just before the `nth` event whose label starts with `label`."""
-    events = [e for e in events_of(STORIES[name], victim) if e.label.startswith(label)]
+    events = [e for e in events_of(SCENARIOS[name], victim) if e.label.startswith(label)]
     event = events[nth]
-    return Point(victim, event.kind, event.k, When.BEFORE, Unsynced.LOST, Back.LATE)
+    return Point(victim, event.kind, event.k, When.BEFORE, Unsynced.LOST, Restart.LATE)
 
 
-def failure_of(story: Story, point: Point | None) -> str:
+def failure_of(scenario: Scenario, point: Point | None) -> str:
     with pytest.raises(Exception) as caught:
-        crash(story, point)
+        crash(scenario, point)
     return f"{type(caught.value).__name__}: {caught.value}"
 
 
 def test_detects_acknowledgement_before_sync(monkeypatch: pytest.MonkeyPatch) -> None:
-    story, point = STORIES["overwrite-inline"], moment("FINISH to", Victim.ALL, "overwrite-inline")
-    crash(story, point)
+    scenario, point = (
+        SCENARIOS["overwrite-inline"],
+        moment("FINISH to", Victim.ALL, "overwrite-inline"),
+    )
+    crash(scenario, point)
     commit = KeyOps.commit
     monkeypatch.setattr(KeyOps, "commit", lambda self, op: (commit(self, op)[0], False))
-    assert "shows old, not one of ['new']: new was acknowledged" in failure_of(story, point)
+    assert "shows old, not one of ['new']: new was acknowledged" in failure_of(scenario, point)
 
 
-def late_commits(world: CrashWorld, number: int) -> Callable[[], None]:
+def late_commits(world: CrashCluster, number: int) -> Callable[[], None]:
     """Holds back a node's commits in the network. Returns a function that releases them."""
     deliver: Any = world.deliver
     held: list[tuple[Any, ...]] = []
@@ -79,7 +82,7 @@ def late_commits(world: CrashWorld, number: int) -> Callable[[], None]:
     return release
 
 
-async def _a_commit_is_on_its_way(world: CrashWorld) -> None:
+async def _a_commit_is_on_its_way(world: CrashCluster) -> None:
     """Leaves a commit in flight to all drives except those of its coordinator, which refused it.
 
     Its epoch is above that of the next write: same number, higher attempt.
@@ -96,23 +99,23 @@ async def _a_commit_is_on_its_way(world: CrashWorld) -> None:
         disk.refuse = lambda op: None
 
 
-async def _put_then_it_arrives(world: CrashWorld) -> None:
+async def _put_then_it_arrives(world: CrashCluster) -> None:
     await world.put("k", SMALL_NEW, at=COORDINATOR)
     world.notes["release"]()
     await asyncio.sleep(1.0)
 
 
 def test_detects_missing_base_check(monkeypatch: pytest.MonkeyPatch) -> None:
-    story = Story(
+    scenario = Scenario(
         name="on-its-way",
         prepare=_a_commit_is_on_its_way,
         act=_put_then_it_arrives,
-        look=object_seen,
+        observe=observe_object,
         states={"old": SMALL_OLD, "new": SMALL_NEW},
     )
-    crash(story, None)
+    crash(scenario, None)
     monkeypatch.setattr(reg, "commit", _accept_anything)
-    assert "not one of ['new']: new was acknowledged" in failure_of(story, None)
+    assert "not one of ['new']: new was acknowledged" in failure_of(scenario, None)
 
 
 def _accept_anything(
@@ -122,7 +125,7 @@ def _accept_anything(
     return reg.Register(max(register.highest, entry.epoch), entries), True
 
 
-async def _half_deleted(world: CrashWorld) -> None:
+async def _half_deleted(world: CrashCluster) -> None:
     """Leaves an in-doubt tombstone on the drives of node 4 only."""
     await world.bucket()
     await world.put("k", SMALL_OLD)
@@ -131,15 +134,15 @@ async def _half_deleted(world: CrashWorld) -> None:
         await world.delete("k", at=4)
 
 
-async def _read_there(world: CrashWorld) -> str:
-    return "old" if await object_seen(world, 4) == SMALL_OLD else "new"
+async def _read_there(world: CrashCluster) -> str:
+    return "old" if await observe_object(world, 4) == SMALL_OLD else "new"
 
 
-HALF_DELETED = Story(
+HALF_DELETED = Scenario(
     name="half-deleted",
     prepare=_half_deleted,
     act=_read_there,
-    look=object_seen,
+    observe=observe_object,
     states={"old": SMALL_OLD, "new": None},
 )
 
@@ -166,15 +169,15 @@ def test_detects_missing_resolution(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_detects_a_state_that_reverts() -> None:
-    story = STORIES["put-inline"]
-    seen = checkers.Seen(story, story.states.values(), "unknown outcome")
+    scenario = SCENARIOS["put-inline"]
+    seen = checkers.Observations(scenario, scenario.states.values(), "unknown outcome")
     seen.add(None, "node 1")
     seen.add(SMALL_NEW, "node 2")
     with pytest.raises(AssertionError, match="node 2 showed new, node 3 shows old"):
         seen.add(None, "node 3")
     with pytest.raises(AssertionError, match="bytes that were never written"):
         seen.add(SMALL_NEW[:-1] + b"!", "node 4")
-    final = checkers.Seen(story, story.states.values(), "unknown outcome")
+    final = checkers.Observations(scenario, scenario.states.values(), "unknown outcome")
     final.add(None, "node 1")
     final.final = True
     with pytest.raises(AssertionError, match="then gone"):
@@ -182,34 +185,34 @@ def test_detects_a_state_that_reverts() -> None:
 
 
 def test_detects_listing_of_an_in_doubt_version(monkeypatch: pytest.MonkeyPatch) -> None:
-    story, point = STORIES["put-inline"], moment("COMMIT to node3", Victim.COORDINATOR)
-    crash(story, point)
+    scenario, point = SCENARIOS["put-inline"], moment("COMMIT to node3", Victim.COORDINATOR)
+    crash(scenario, point)
 
     async def believe(self: Lister, view: Any, bucket: str, entry: Any, deadline: float) -> Any:
         return entry if entry.kind == Kind.OBJECT else None
 
     monkeypatch.setattr(Lister, "resolved", believe)
-    assert "disagree" in failure_of(story, point)
+    assert "disagree" in failure_of(scenario, point)
 
 
-def acting(act: Callable[[CrashWorld], Awaitable[Any]], name: str = "put-inline") -> Story:
+def acting(act: Callable[[CrashCluster], Awaitable[Any]], name: str = "put-inline") -> Scenario:
     """Returns a scenario that runs `act` after its request."""
-    story = STORIES[name]
+    scenario = SCENARIOS[name]
 
-    async def both(world: CrashWorld) -> None:
-        await story.act(world)
+    async def both(world: CrashCluster) -> None:
+        await scenario.act(world)
         await act(world)
 
-    return replace(story, act=both)
+    return replace(scenario, act=both)
 
 
 def test_detects_a_late_response() -> None:
-    story = acting(lambda world: asyncio.sleep(100.0))
-    assert "the request took 100" in failure_of(story, None)
+    scenario = acting(lambda world: asyncio.sleep(100.0))
+    assert "the request took 100" in failure_of(scenario, None)
 
 
 def test_detects_a_leaked_lock() -> None:
-    async def lock(world: CrashWorld) -> None:
+    async def lock(world: CrashCluster) -> None:
         service = world.node(COORDINATOR).engine.lock_service
         await world.on(
             COORDINATOR,
@@ -220,7 +223,7 @@ def test_detects_a_leaked_lock() -> None:
 
 
 def test_detects_a_leaked_buffer() -> None:
-    async def keep(world: CrashWorld) -> None:
+    async def keep(world: CrashCluster) -> None:
         assert world.node(3).arena.try_alloc(4096) is not None
 
     assert "bytes of buffers" in failure_of(acting(keep), None)
@@ -228,25 +231,28 @@ def test_detects_a_leaked_buffer() -> None:
 
 def test_detects_leftover_staged_files(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Catalog, "drop_staged", lambda self, data_id: None)
-    assert "staged file" in failure_of(STORIES["put-large"], None)
+    assert "staged file" in failure_of(SCENARIOS["put-large"], None)
 
 
 def test_detects_leftover_partial_files(monkeypatch: pytest.MonkeyPatch) -> None:
-    story, point = STORIES["put-large"], moment("upload data to", Victim.COORDINATOR, "put-large")
-    crash(story, point)
+    scenario, point = (
+        SCENARIOS["put-large"],
+        moment("upload data to", Victim.COORDINATOR, "put-large"),
+    )
+    crash(scenario, point)
     monkeypatch.setattr(ShardReceiver, "abort", lambda self: None)
     monkeypatch.setattr(CrashDrive, "housekeep", lambda self, now_s: None)
-    assert "half-written file" in failure_of(story, point)
+    assert "half-written file" in failure_of(scenario, point)
 
 
 def test_detects_lost_commit_notifications(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(KeyOps, "decided", lambda self, op: (drive_ops.Done(), False))
-    assert "repair does not finish" in failure_of(STORIES["put-inline"], None)
+    assert "repair does not finish" in failure_of(SCENARIOS["put-inline"], None)
 
 
 def test_detects_leftover_old_versions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reg, "decided", lambda register, epoch: (register, ()))
-    assert "is held as" in failure_of(STORIES["overwrite-inline"], None)
+    assert "is held as" in failure_of(SCENARIOS["overwrite-inline"], None)
 
 
 def test_detects_leftover_parts(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -254,7 +260,7 @@ def test_detects_leftover_parts(monkeypatch: pytest.MonkeyPatch) -> None:
         return True
 
     monkeypatch.setattr(UploadRecords, "clean_up_parts", nothing)
-    assert "an upload that has ended left" in failure_of(STORIES["complete"], None)
+    assert "an upload that has ended left" in failure_of(SCENARIOS["complete"], None)
 
 
 def test_detects_missing_shards(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -264,13 +270,13 @@ def test_detects_missing_shards(monkeypatch: pytest.MonkeyPatch) -> None:
         return RepairResult(frozenset(missed), frozenset())
 
     monkeypatch.setattr(KeyRepairer, "repair", claim_success)
-    assert "missing shards" in failure_of(STORIES["repair"], None)
+    assert "missing shards" in failure_of(SCENARIOS["repair"], None)
 
 
 def test_detects_failure_caused_by_another_node() -> None:
-    async def fail(world: CrashWorld) -> None:
+    async def fail(world: CrashCluster) -> None:
         raise OutcomeUnknown("injected")
 
     point = moment("COMMIT answer", Victim.OTHER)
-    crash(STORIES["put-inline"], point)
+    crash(SCENARIOS["put-inline"], point)
     assert "the request failed although its node was healthy" in failure_of(acting(fail), point)

@@ -10,9 +10,9 @@ from collections.abc import Iterable
 
 import pytest
 
-from tests.crash.points import Back, Point, Unsynced, Victim, distinct, every, pairs, thinned
+from tests.crash.points import Point, Restart, Unsynced, Victim, distinct, every, pairs, thinned
 from tests.crash.run import crash, crash_twice, events_of
-from tests.crash.stories import STORIES
+from tests.crash.scenarios import SCENARIOS
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -21,9 +21,9 @@ VICTIMS = (Victim.COORDINATOR, Victim.OTHER)
 # A client retries only if its own node failed.
 PAIRS = [
     pytest.param(name, victim, marks=() if name in MAIN_WRITES else pytest.mark.system)
-    for name, story in STORIES.items()
+    for name, scenario in SCENARIOS.items()
     for victim in VICTIMS
-    if victim is Victim.COORDINATOR or story.retry is None
+    if victim is Victim.COORDINATOR or scenario.retry is None
 ]
 
 
@@ -33,9 +33,9 @@ def crash_at_each(name: str, runs: Iterable[Point | tuple[Point, Point]]) -> Non
     for points in runs:
         try:
             if isinstance(points, Point):
-                crash(STORIES[name], points)
+                crash(SCENARIOS[name], points)
             else:
-                crash_twice(STORIES[name], *points)
+                crash_twice(SCENARIOS[name], *points)
         except Exception as error:
             failures.append(f"{type(error).__name__}: {error}\n  " + "\n  ".join(error.__notes__))
     assert not failures, f"{len(failures)} runs failed:\n\n" + "\n\n".join(failures[:5])
@@ -43,24 +43,24 @@ def crash_at_each(name: str, runs: Iterable[Point | tuple[Point, Point]]) -> Non
 
 @pytest.mark.parametrize(("name", "victim"), PAIRS)
 def test_power_off_at_every_moment(name: str, victim: Victim) -> None:
-    points = list(thinned(distinct(victim, events_of(STORIES[name], victim))))
+    points = list(thinned(distinct(victim, events_of(SCENARIOS[name], victim))))
     assert len(points) >= 4
     crash_at_each(name, points)
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("name", STORIES)
+@pytest.mark.parametrize("name", SCENARIOS)
 def test_all_nodes_off_at_moments_of_the_coordinator(name: str) -> None:
     """Every ninth point is enough to include a commit, a response and a commit notification."""
-    crash_at_each(name, list(distinct(Victim.ALL, events_of(STORIES[name], Victim.ALL)))[1::9])
+    crash_at_each(name, list(distinct(Victim.ALL, events_of(SCENARIOS[name], Victim.ALL)))[1::9])
 
 
 @pytest.mark.full
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize("victim", Victim)
-@pytest.mark.parametrize("name", STORIES)
+@pytest.mark.parametrize("name", SCENARIOS)
 def test_power_off_at_every_moment_with_every_outcome(name: str, victim: Victim) -> None:
-    crash_at_each(name, every(victim, events_of(STORIES[name], victim)))
+    crash_at_each(name, every(victim, events_of(SCENARIOS[name], victim)))
 
 
 @pytest.mark.system
@@ -68,17 +68,17 @@ def test_power_off_at_every_moment_with_every_outcome(name: str, victim: Victim)
     ("seed", "count"),
     [(1, 4), pytest.param(2, 400, marks=(pytest.mark.full, pytest.mark.timeout(7200)))],
 )
-@pytest.mark.parametrize("name", STORIES)
+@pytest.mark.parametrize("name", SCENARIOS)
 def test_two_power_offs(name: str, seed: int, count: int) -> None:
     rng = random.Random(f"{name} {seed}")
-    crash_at_each(name, pairs(events_of(STORIES[name], Victim.COORDINATOR), rng, count))
+    crash_at_each(name, pairs(events_of(SCENARIOS[name], Victim.COORDINATOR), rng, count))
 
 
 def test_patched_sizes_take_effect() -> None:
     """Otherwise the "large" scenarios would silently test inline objects or a single stripe."""
-    assert MAIN_WRITES.issubset(STORIES)
+    assert MAIN_WRITES.issubset(SCENARIOS)
     for name, stripes in (("put-inline", 0), ("put-large", 2)):
-        labels = [event.label for event in events_of(STORIES[name], Victim.COORDINATOR)]
+        labels = [event.label for event in events_of(SCENARIOS[name], Victim.COORDINATOR)]
         assert labels.count("StageWrite on drive 1") == stripes, labels
 
 
@@ -86,7 +86,7 @@ def test_patched_sizes_take_effect() -> None:
 @pytest.mark.parametrize("name", ["put-inline", "complete", "identity"])
 def test_event_numbers_are_the_same_in_every_run(name: str) -> None:
     for victim in VICTIMS:
-        first, second = (events_of(STORIES[name], victim) for _ in range(2))
+        first, second = (events_of(SCENARIOS[name], victim) for _ in range(2))
         assert first == second
         for kind in {event.kind for event in first}:
             numbers = [event.k for event in first if event.kind is kind]
@@ -95,26 +95,28 @@ def test_event_numbers_are_the_same_in_every_run(name: str) -> None:
 
 @pytest.mark.system
 def test_thinning_keeps_every_moment_and_every_outcome_with_every_restart() -> None:
-    points = list(distinct(Victim.COORDINATOR, events_of(STORIES["put-large"], Victim.COORDINATOR)))
+    points = list(
+        distinct(Victim.COORDINATOR, events_of(SCENARIOS["put-large"], Victim.COORDINATOR))
+    )
     left = list(thinned(points))
     assert len(left) == len(points) // 2
     moments = {(point.kind, point.k, point.when) for point in points}
     assert {(point.kind, point.k, point.when) for point in left} == moments
-    lost = {(point.unsynced is Unsynced.LOST, point.back) for point in left}
+    lost = {(point.unsynced is Unsynced.LOST, point.restart) for point in left}
     assert len(lost) == 4
 
 
 @pytest.mark.system
 def test_a_point_is_replayed_from_its_text() -> None:
-    events = events_of(STORIES["put-inline"], Victim.OTHER)
+    events = events_of(SCENARIOS["put-inline"], Victim.OTHER)
     for point in every(Victim.OTHER, events[:3]):
         assert Point.parse(str(point)) == point
     commit = next(event for event in events if event.label.startswith("Commit"))
     point = Point.parse(f"other:drive:{commit.k}:after:torn:late")
-    assert (point.unsynced, point.back) == (Unsynced.TORN, Back.LATE)
+    assert (point.unsynced, point.restart) == (Unsynced.TORN, Restart.LATE)
     runs: list[list[str]] = [[], []]
     for trace in runs:
-        crash(STORIES["put-inline"], point, trace.append)
+        crash(SCENARIOS["put-inline"], point, trace.append)
     assert runs[0] == runs[1]
     off, answer, on = runs[0]
     assert (off, on) == ("power off: node1:9002", "power on: node1:9002")

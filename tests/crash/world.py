@@ -24,10 +24,10 @@ COORDINATOR, OTHER = 2, 1  # a read at the coordinator queries OTHER first
 _KEKS = Keks(own=(b"k" * 32,))  # deriving real keys takes 0.2 s each
 
 
-class Meter:
+class EventCounter:
     """Numbers the events of one node, and cuts the power at its crash point."""
 
-    def __init__(self, world: CrashWorld, number: int, point: Point | None = None) -> None:
+    def __init__(self, world: CrashCluster, number: int, point: Point | None = None) -> None:
         self._world = world
         self.name = world.names[number - 1]
         self.number = number
@@ -39,7 +39,7 @@ class Meter:
         self._armed = False
         self.on_cut: Callable[[], None] = lambda: None
 
-    def before(self, kind: Kind, label: str, tells: bool) -> bool:
+    def before(self, kind: Kind, label: str, visible: bool) -> bool:
         """Records an event. Returns False if the power was cut, so the event must not happen."""
         if not self.counting or self.cut:
             return True
@@ -48,7 +48,7 @@ class Meter:
         self._counts[kind] += 1
         k = self._counts[kind]
         unsynced = self._world.unsynced(self.number)
-        self.events.append(Event(kind=kind, k=k, label=label, tells=tells, unsynced=unsynced))
+        self.events.append(Event(kind=kind, k=k, label=label, visible=visible, unsynced=unsynced))
         return self._cut() if self._is(kind, When.BEFORE) else True
 
     def after_drive(self) -> None:
@@ -82,21 +82,21 @@ class Meter:
 class _DriveWatch:
     """Implements `tests.crash.drive.Watch` by forwarding a drive's operations to its node's counters."""
 
-    def __init__(self, world: CrashWorld, node: FakeNode, index: int) -> None:
+    def __init__(self, world: CrashCluster, node: FakeNode, index: int) -> None:
         self._world, self._node, self._index = world, node, index
 
-    def before(self, label: str, tells: bool) -> bool:
-        for meter in self._world.meters:
-            if meter.name == self._node.name and not meter.before(
-                Kind.DRIVE, f"{label} on drive {self._index + 1}", tells
+    def before(self, label: str, visible: bool) -> bool:
+        for counter in self._world.counters:
+            if counter.name == self._node.name and not counter.before(
+                Kind.DRIVE, f"{label} on drive {self._index + 1}", visible
             ):
                 return False
         return self._node.process.alive
 
     def after(self) -> None:
-        for meter in self._world.meters:
-            if meter.name == self._node.name:
-                meter.after_drive()
+        for counter in self._world.counters:
+            if counter.name == self._node.name:
+                counter.after_drive()
 
 
 class CrashNode(FakeNode):
@@ -140,7 +140,7 @@ class CrashNode(FakeNode):
         )
         self.engine.identity.start()
 
-    def __init__(self, world: CrashWorld, name: str, incarnation: int) -> None:
+    def __init__(self, world: CrashCluster, name: str, incarnation: int) -> None:
         super().__init__(world, name, incarnation)
         self._world = world
         for index, drive in enumerate(self.drives):
@@ -149,14 +149,14 @@ class CrashNode(FakeNode):
             drive.fate = world.fate_of
 
 
-class CrashWorld(InProcessCluster):
+class CrashCluster(InProcessCluster):
     drive_type = CrashDrive
     node_type = CrashNode
 
     def __init__(self, *, with_identity: bool = False, **options: Any) -> None:
         super().__init__(**options)
         self.with_identity = with_identity
-        self.meters: list[Meter] = []
+        self.counters: list[EventCounter] = []
         self.notes: dict[str, Any] = {}  # state shared by the steps of a scenario
         self.trace: Callable[[str], None] = lambda line: None
         self._fate = (Unsynced.LOST, random.Random(0))
@@ -169,14 +169,16 @@ class CrashWorld(InProcessCluster):
     def _sent(self, sender: str, target: str, what: str) -> None:
         if sender == target:
             return
-        for meter in self.meters:
-            if meter.name == sender and meter.before(Kind.MESSAGE, f"{what} to {target}", True):
-                meter.after_message()
+        for counter in self.counters:
+            if counter.name == sender and counter.before(Kind.MESSAGE, f"{what} to {target}", True):
+                counter.after_message()
 
     def _received(self, sender: str, target: str, what: str) -> None:
-        for meter in self.meters:
-            if meter.name == target and meter.before(Kind.MESSAGE, f"{what} from {sender}", False):
-                meter.after_message()
+        for counter in self.counters:
+            if counter.name == target and counter.before(
+                Kind.MESSAGE, f"{what} from {sender}", False
+            ):
+                counter.after_message()
 
     def unsynced(self, number: int) -> int:
         return sum(drive.unsynced for drive in self.crash_drives(number))
@@ -195,7 +197,7 @@ class CrashWorld(InProcessCluster):
     def offline(self) -> list[int]:
         return [n for n in range(1, len(self.names) + 1) if not self.node(n).process.alive]
 
-    def lit(self) -> list[int]:
+    def online(self) -> list[int]:
         return [n for n in range(1, len(self.names) + 1) if self.node(n).process.alive]
 
     async def all_on(self) -> None:
@@ -205,7 +207,7 @@ class CrashWorld(InProcessCluster):
             self.trace(f"power on: {', '.join(self.names[n - 1] for n in offline)}")
             await asyncio.gather(*(self.power_on(number) for number in offline))
 
-    async def mend(self, rounds: int = 60) -> None:
+    async def repair_all(self, rounds: int = 60) -> None:
         """Runs resolution, repair and rebuild on every node until no work is left."""
         for _ in range(rounds):
             for node in self.up():
@@ -229,7 +231,7 @@ class CrashWorld(InProcessCluster):
         for node in self.up() * 2:
             deadline = self.clock.monotonic() + REQUEST_TIMEOUT_S
             await self.spawn(node.process, node.engine.upload_sweep.round(deadline=deadline))
-        await self.mend()
+        await self.repair_all()
 
     def rebuilding(self) -> bool:
         return any(drive.catalog.rebuilding for node in self.up() for drive in node.drives)
@@ -237,12 +239,12 @@ class CrashWorld(InProcessCluster):
     def age(self) -> None:
         """Expires everything that drives keep only temporarily."""
         later = self.clock.now() + DRIVE_STAGED_KEEP_S + 1.0
-        for number in self.lit():
+        for number in self.online():
             for drive in self.crash_drives(number):
                 drive.age(later)
 
 
-async def settled(work: Callable[[], Any], *, timeout_s: float = 40.0) -> Any:
+async def retrying(work: Callable[[], Any], *, timeout_s: float = 40.0) -> Any:
     """Returns the result of `work`, retrying after 503 as a client does."""
     loop = asyncio.get_running_loop()
     until = loop.time() + timeout_s

@@ -99,9 +99,9 @@ def run_budget(budget_s: float, *, first: int | None = None, jobs: int = 0) -> R
     return report
 
 
-def story_of(result: Result) -> str:
+def log_of(result: Result) -> str:
     """Returns the end of a run's log and its anomalies."""
-    lines = [*result.story[-LOG_LINES_SHOWN:], *(f"ANOMALY {each}" for each in result.anomalies)]
+    lines = [*result.log[-LOG_LINES_SHOWN:], *(f"ANOMALY {each}" for each in result.anomalies)]
     lines.append(f"seed {result.seed}: trace {result.trace}")
     return "\n".join(lines)
 
@@ -122,7 +122,7 @@ def main(argv: list[str] | None = None) -> int:
     args = parser.parse_args(argv)
     if args.seed is not None:
         result = run_seed(args.seed)
-        print(story_of(result))
+        print(log_of(result))
         report = Report(real_s=result.real_s)
         report.add(result)
     else:

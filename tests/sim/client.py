@@ -13,7 +13,7 @@ from iam.signer import encode_pairs, sign_headers
 from node.http.asgi import ABORT
 
 if TYPE_CHECKING:
-    from tests.sim.world import World
+    from tests.sim.world import SimulatedCluster
 
 REGION = "us-east-1"
 S3_PORT = 9000
@@ -21,7 +21,7 @@ _CHUNK = 256 * 1024
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Answer:
+class Response:
     """A response. `status` is 0 if there was none, and `error` then gives the reason."""
 
     status: int
@@ -91,7 +91,7 @@ class _Trickle(_Exchange):
 class Client:
     """Sends requests with one access key and a correct clock."""
 
-    def __init__(self, world: World, access_key: str, secret: str) -> None:
+    def __init__(self, world: SimulatedCluster, access_key: str, secret: str) -> None:
         self._world = world
         self._access_key, self.secret = access_key, secret
         self.requests = 0
@@ -110,7 +110,7 @@ class Client:
         trickles: bool = False,
         bytes_per_s: float | None = None,
         service: str = "s3",
-    ) -> Answer:
+    ) -> Response:
         """Sends a request to node `number`.
 
         The body is sent at `bytes_per_s`, or at one byte per second with `trickles`. An empty `service` means
@@ -122,33 +122,33 @@ class Client:
         served = box.served(port)
         if not box.powered:
             await asyncio.sleep(min(timeout_s, 3.0))  # a connect timeout
-            return Answer(status=0, error="unreachable")
+            return Response(status=0, error="unreachable")
         if served is None:
-            return Answer(status=0, error="refused")
-        life, app = served
+            return Response(status=0, error="refused")
+        proc, app = served
         exchange = _Trickle(body) if trickles else _Exchange(body, bytes_per_s)
         scope = self._scope(method, path, query, headers or {}, body, box.name, service)
         scope["extensions"] = {ABORT: exchange.abort}
-        task = life.spawn(app(scope, exchange.receive, exchange.send), "request")
+        task = proc.spawn(app(scope, exchange.receive, exchange.send), "request")
         try:
             async with asyncio.timeout(timeout_s):
-                while not task.done() and life.alive and not exchange.complete:
+                while not task.done() and proc.alive and not exchange.complete:
                     await asyncio.wait([task], timeout=0.25)
         except TimeoutError:
             task.cancel()
-            return Answer(status=0, error="timeout")
-        if not life.alive and not exchange.complete:
+            return Response(status=0, error="timeout")
+        if not proc.alive and not exchange.complete:
             # After a power-off the client waits for its timeout; a killed process resets the connection.
             if not box.powered:
                 await asyncio.sleep(1.0)
-            return Answer(status=0, error="broken")
+            return Response(status=0, error="broken")
         if not task.done():
             await asyncio.wait([task], timeout=1.0)
         if task.done() and not task.cancelled() and task.exception() is not None:
-            return Answer(status=0, error=f"broken: {task.exception()!r}")
+            return Response(status=0, error=f"broken: {task.exception()!r}")
         if exchange.broken or not exchange.complete:
-            return Answer(status=0, error="broken")
-        return Answer(
+            return Response(status=0, error="broken")
+        return Response(
             status=exchange.status, headers=exchange.headers, body=b"".join(exchange.parts)
         )
 

@@ -34,14 +34,14 @@ from node.storage_engine.shards import deferred_unlink, direct, files, sweep, ve
 from node.storage_engine.store import DriveOptions
 from tests.fakes.memory_drive import MemoryEngine
 from tests.sim.filesystem import Disk, FileSystem, SimOpen, SimOs
-from tests.sim.loop import Life, current_life
+from tests.sim.loop import SimProcess, current_process
 
 _FAILED_TAG = 100
 _DIRECT_BYTES = 180_000  # half of a scenario's shard files are longer
 Answered = Callable[[bytes | HoldfastError], None]
 
 
-class Log(MemoryEngine):
+class CatalogLog(MemoryEngine):
     """The rows of one catalog, with numbered batches. They outlive the drive process."""
 
     def __init__(self) -> None:
@@ -90,7 +90,7 @@ class SimEngine:
         drive = _here().drive_at(posixpath.dirname(path))
         self._drive = drive
         if "catalog" not in drive.disk.root.names:
-            drive.log = Log()  # the old rows were deleted with the directory
+            drive.log = CatalogLog()  # the old rows were deleted with the directory
             _here().os.makedirs(path)
             drive.disk.sync_directory(drive.disk.root)
             descriptor = _here().os.open(posixpath.join(path, "CURRENT"), SimOs.O_CREAT)
@@ -259,7 +259,7 @@ class SimDrive:
     ) -> None:
         self.path = path
         self.disk = disk
-        self.log = Log()
+        self.log = CatalogLog()
         self.rng = rng
         self.wall = wall
         self.slowness = 1.0
@@ -275,7 +275,7 @@ class SimDrive:
         """Replaces the drive with an empty one. No process may have it open."""
         assert self.process is None
         self.disk = _here().files.mount(self.path, random.Random(self.rng.randbytes(16)))
-        self.log = Log()
+        self.log = CatalogLog()
 
     def image(self) -> object:
         """Returns a snapshot of the drive's contents."""
@@ -283,14 +283,14 @@ class SimDrive:
         log.flush()
         return log, root
 
-    def put_back(self, image: object) -> None:
+    def roll_back(self, image: object) -> None:
         """Rolls the drive back to a snapshot. No process may have it open."""
         assert self.process is None
         self.log, self.disk.root = copy.deepcopy(image)  # type: ignore[misc]
 
     def power_off(self) -> None:
         if self.process is not None:
-            self.process.life.end()
+            self.process.proc.end()
             self.process = None
         self.disk.power_off()
         lost = self.log.power_off(self.rng)
@@ -325,7 +325,7 @@ class SimDriveProcess(SimDriveService):
     """Implements `node.drives.gate.DriveService`, including the drive process behind it."""
 
     def __init__(
-        self, drive: SimDrive, arena: Arena, owner: Life, *, unlink_after_s: float
+        self, drive: SimDrive, arena: Arena, owner: SimProcess, *, unlink_after_s: float
     ) -> None:
         self.drive = drive
         self._arena = arena
@@ -337,7 +337,7 @@ class SimDriveProcess(SimDriveService):
         self._pause_s = limits.DRIVE_RESPAWN_MIN_S
         self._stopped = False
         self.running = False
-        self.life = Life(drive.path)
+        self.proc = SimProcess(drive.path)
         self.server: Server | None = None
         self._inbox: list[Message] = []
         self.shared: dict[int, Any] = {}  # the workers' connections, by worker number
@@ -356,20 +356,20 @@ class SimDriveProcess(SimDriveService):
         if self._stopped:
             return
         before = self.drive.process
-        if before is not None and before is not self and before.life.alive:
-            before.life.end()  # its socket closed when the node's process ended
-        self.life = Life(self.drive.path)
-        _here().adopt(self.life, self.drive)
+        if before is not None and before is not self and before.proc.alive:
+            before.proc.end()  # its socket closed when the node's process ended
+        self.proc = SimProcess(self.drive.path)
+        _here().adopt(self.proc, self.drive)
         self.drive.process = self
         self.running = True
         self._inbox = []
         self.server = None
-        self.life.after(self.drive.rng.uniform(0.05, 0.5), self._open, self.life)
+        self.proc.after(self.drive.rng.uniform(0.05, 0.5), self._open, self.proc)
         self._notify(True)
 
-    def _open(self, life: Life) -> None:
+    def _open(self, proc: SimProcess) -> None:
         options = DriveOptions(path=self.drive.path, unlink_after_s=self._unlink_after_s)
-        socket: Any = _Socket(lambda data: self._from_process(life, data))
+        socket: Any = _Socket(lambda data: self._from_process(proc, data))
         arena: Any = self._arena.memory
         self.server = server = Server(options, socket, arena, self._acks)
         server.try_open()
@@ -381,8 +381,8 @@ class SimDriveProcess(SimDriveService):
         self._end("the node is stopping")
 
     def restart(self) -> None:
-        life, self.server = self.life, None
-        life.end()
+        proc, self.server = self.proc, None
+        proc.end()
         self._end("the process was killed")
         self._owner.after(self._pause_s, self._spawn)
         self._pause_s = min(self._pause_s * 2, limits.DRIVE_RESPAWN_MAX_S)
@@ -391,17 +391,17 @@ class SimDriveProcess(SimDriveService):
         if not self.running:
             return
         self.running = False
-        server, life = self.server, self.life
-        if server is not None and life.alive:
-            life.after(0.001, self._close, server, life)
+        server, proc = self.server, self.proc
+        if server is not None and proc.alive:
+            proc.after(0.001, self._close, server, proc)
         calls, self._calls = self._calls, {}
         for answered in calls.values():
             answered(TargetFailed(f"{self.drive.path}: {why}"))
         self._notify(False)
 
-    def _close(self, server: Server, life: Life) -> None:
+    def _close(self, server: Server, proc: SimProcess) -> None:
         server.close()
-        life.end()
+        proc.end()
 
     def owner_gone(self) -> None:
         """Closes the socket and drops all callbacks, because the node's process was killed."""
@@ -420,7 +420,7 @@ class SimDriveProcess(SimDriveService):
         return server.store.catalog
 
     def send(self, frame: bytes, answered: Answered) -> None:
-        _here().on_verb(self.drive, frame)
+        _here().on_drive_op(self.drive, frame)
         if not self._owner.alive:
             return  # the power is off, but the caller is still running
         if not self.running:
@@ -433,7 +433,7 @@ class SimDriveProcess(SimDriveService):
         self._calls[call] = answered
         self._inbox.append((call, memoryview(frame)))
         if len(self._inbox) == 1:
-            self.life.after(self.drive.work_s(), self._take)
+            self.proc.after(self.drive.work_s(), self._take)
 
     def _take(self) -> None:
         """Serves all queued requests as one batch, in the drive process."""
@@ -445,12 +445,12 @@ class SimDriveProcess(SimDriveService):
             self.server.store.files.arenas = arenas
         self.server.take(frames)
 
-    def _from_process(self, life: Life, data: bytes) -> None:
-        self._owner.after(0.00005, self._answered, life, data)
+    def _from_process(self, proc: SimProcess, data: bytes) -> None:
+        self._owner.after(0.00005, self._answered, proc, data)
 
-    def _answered(self, life: Life, data: bytes) -> None:
+    def _answered(self, proc: SimProcess, data: bytes) -> None:
         """Dispatches the responses, in the node's process."""
-        if life is not self.life or not self.running:
+        if proc is not self.proc or not self.running:
             return
         self._pause_s = limits.DRIVE_RESPAWN_MIN_S
         at = 0
@@ -465,16 +465,16 @@ class SimDriveProcess(SimDriveService):
             at += 4 + length
 
 
-class DriveRoom:
+class SimDrives:
     """Holds all simulated drives, and knows which one's process is running."""
 
     def __init__(self, seed: object) -> None:
         self.files = FileSystem()
         self.drives: dict[str, SimDrive] = {}
-        self._by_life: dict[Life, SimDrive] = {}
+        self._by_life: dict[SimProcess, SimDrive] = {}
         self._rng = random.Random(f"{seed}/drives")
         self.os = SimOs(self.files, self._rng.randbytes)
-        self.on_verb: Callable[[SimDrive, bytes], None] = lambda drive, frame: None
+        self.on_drive_op: Callable[[SimDrive, bytes], None] = lambda drive, frame: None
         self.on_line: Callable[[str], None] = lambda line: None
 
     def add(self, path: str, wall: Callable[[], float]) -> SimDrive:
@@ -483,32 +483,32 @@ class DriveRoom:
         self.drives[path] = drive
         return drive
 
-    def adopt(self, life: Life, drive: SimDrive) -> None:
-        self._by_life[life] = drive
+    def adopt(self, proc: SimProcess, drive: SimDrive) -> None:
+        self._by_life[proc] = drive
 
     def drive_at(self, path: str) -> SimDrive:
         return self.drives[path]
 
-    def say(self, line: str, **_: object) -> None:
+    def print_line(self, line: str, **_: object) -> None:
         """Receives a drive process's standard error."""
         self.on_line(line)
 
     def current(self) -> SimDrive:
-        life = current_life()
-        assert life is not None
-        return self._by_life[life]
+        proc = current_process()
+        assert proc is not None
+        return self._by_life[proc]
 
 
-_room: DriveRoom | None = None
+_room: SimDrives | None = None
 
 
-def _here() -> DriveRoom:
+def _here() -> SimDrives:
     assert _room is not None, "only inside of `installed`"
     return _room
 
 
 @contextlib.contextmanager
-def installed(room: DriveRoom) -> Iterator[DriveRoom]:
+def installed(room: SimDrives) -> Iterator[SimDrives]:
     """Patches the storage engine's modules to use `room` instead of the operating system."""
     global _room
 
@@ -532,7 +532,7 @@ def installed(room: DriveRoom) -> Iterator[DriveRoom]:
         stack.enter_context(mock.patch.object(direct, "block_bytes", lambda _path: 4096))
         stack.enter_context(mock.patch.object(limits, "DRIVE_DIRECT_FILE_BYTES", _DIRECT_BYTES))
         stack.enter_context(mock.patch.object(store, "fcntl", lock))
-        stack.enter_context(mock.patch.object(store, "print", room.say, create=True))
+        stack.enter_context(mock.patch.object(store, "print", room.print_line, create=True))
         for module in (store, server):
             stack.enter_context(mock.patch.object(module, "Engine", SimEngine))
         stack.enter_context(mock.patch.object(store, "Syncer", SimSyncer))

@@ -22,13 +22,13 @@ from node.limits import DRIVE_LAZY_SYNC_S, DRIVE_RECALL_S
 from node.protocol import drive_ops
 from node.protocol import record as records
 from tests.sim.history import Kind
-from tests.sim.nemesis import let_go
-from tests.sim.watch import collect_tombstones
+from tests.sim.monitors import collect_tombstones
+from tests.sim.nemesis import release_locks
 
 if TYPE_CHECKING:
     from tests.sim.drive import SimDrive
     from tests.sim.scenario import Workload
-    from tests.sim.world import World
+    from tests.sim.world import SimulatedCluster
 
 LATE_S = 1.2  # after the other requests, but within the commit timeout
 LATER_S = 1.9  # after the drives have restarted, but before their nodes are declared offline
@@ -110,7 +110,7 @@ async def two_half_writes(work: Workload) -> None:
             await work.write(f"half{writer}", writer, KEY, Kind.REPLACE, etag=etag, expected=value)
         for number in offline:
             world.power_on(number)
-        await world.until(lambda: all("in doubt" in each for each in world.unrest()), 60)
+        await world.until(lambda: all("in doubt" in each for each in world.problems()), 60)
 
 
 async def power_off_after_ack(work: Workload) -> None:
@@ -141,7 +141,7 @@ def _catalog_key() -> bytes:
 
 @contextlib.contextmanager
 def _late(
-    world: World, source: int, targets: tuple[int, ...], late_s: float = LATE_S
+    world: SimulatedCluster, source: int, targets: tuple[int, ...], late_s: float = LATE_S
 ) -> Iterator[None]:
     """Delays the messages from `source` to `targets`."""
     pairs = [(world.names[source - 1], world.names[target - 1]) for target in targets]
@@ -162,29 +162,31 @@ def _full(*drives: SimDrive) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _power_off_at_commit(world: World, writer: int, numbers: tuple[int, ...]) -> Iterator[None]:
+def _power_off_at_commit(
+    world: SimulatedCluster, writer: int, numbers: tuple[int, ...]
+) -> Iterator[None]:
     """Powers off the nodes `numbers` while the writer's first commit is in flight."""
 
     def cut(number: int, _drive: SimDrive, frame: bytes) -> None:
         if number == writer and operation_of(frame[16:]) == drive_ops.Commit.__name__:
-            world.on_verb = lambda number, drive, frame: None
+            world.on_drive_op = lambda number, drive, frame: None
             for each in numbers:
                 world.power_off(each)
 
-    world.on_verb = cut
+    world.on_drive_op = cut
     yield
-    world.on_verb = lambda number, drive, frame: None
+    world.on_drive_op = lambda number, drive, frame: None
 
 
 @contextlib.asynccontextmanager
-async def _without_locks(world: World) -> AsyncIterator[None]:
+async def _without_locks(world: SimulatedCluster) -> AsyncIterator[None]:
     """Keeps force-releasing all object locks. Safety must not depend on them."""
 
     async def again_and_again() -> None:
         while True:
             for box in world.boxes.values():
-                if box.serving and box.life is not None:
-                    box.life.soon(let_go, world, box.number)
+                if box.serving and box.proc is not None:
+                    box.proc.soon(release_locks, world, box.number)
             await asyncio.sleep(0.004)
 
     taking = asyncio.ensure_future(again_and_again())

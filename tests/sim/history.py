@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 ABSENT = 0
-MOST_STEPS = 200_000  # configurations examined per key
+MAX_STEPS = 200_000  # configurations examined per key
 
 
 class Kind(enum.StrEnum):
@@ -75,7 +75,7 @@ class Verdict:
     """The result of a check. `fine` is None if the search was too large."""
 
     fine: bool | None
-    story: tuple[str, ...] = ()
+    log: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +150,7 @@ class _Search:
             alike.append(each)
             waiting.extend(self._following(each))
             self.steps += 1
-            if self.steps > MOST_STEPS:
+            if self.steps > MAX_STEPS:
                 return None
         return {each for alike in reached.values() for each in alike}
 
@@ -206,7 +206,7 @@ def _best(group: list[_Configuration]) -> list[_Configuration]:
 
 def linearizable(operations: Iterable[Operation]) -> Verdict:
     """Checks whether some order of the requests to an initially absent key explains every response."""
-    mine = _worth_a_look(sorted(operations, key=lambda o: (o.start, o.end)))
+    mine = _observable(sorted(operations, key=lambda o: (o.start, o.end)))
     events = sorted(
         [(o.start, 0, n) for n, o in enumerate(mine)]
         + [(o.end, 1, n) for n, o in enumerate(mine) if o.end != math.inf]
@@ -220,11 +220,11 @@ def linearizable(operations: Iterable[Operation]) -> Verdict:
         if can_be is None:
             return Verdict(None)
         if not can_be:
-            return Verdict(False, _story(mine, number))
+            return Verdict(False, _explain(mine, number))
     return Verdict(True)
 
 
-def _worth_a_look(operations: list[Operation]) -> list[Operation]:
+def _observable(operations: list[Operation]) -> list[Operation]:
     """Drops unobservable operations, and makes unknown writes that were never read equivalent."""
     seen = {o.value for o in operations if o.kind is Kind.READ}
     seen |= {o.expected for o in operations if o.kind is Kind.REPLACE}
@@ -242,7 +242,7 @@ def _worth_a_look(operations: list[Operation]) -> list[Operation]:
     return kept
 
 
-def _story(operations: Sequence[Operation], number: int) -> tuple[str, ...]:
+def _explain(operations: Sequence[Operation], number: int) -> tuple[str, ...]:
     culprit = operations[number]
     near = [o for o in operations if o.start <= culprit.end]
     return (f"no order explains: {culprit}", *(f"  {o}" for o in near[-25:]))

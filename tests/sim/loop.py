@@ -22,7 +22,7 @@ START_S = 1000.0
 # This many handles without time advancing indicate a busy loop.
 SPIN = 3_000_000
 
-_life: contextvars.ContextVar[Life | None] = contextvars.ContextVar("life", default=None)
+_life: contextvars.ContextVar[SimProcess | None] = contextvars.ContextVar("life", default=None)
 
 
 class Deadlock(RuntimeError):
@@ -33,7 +33,7 @@ class Spinning(RuntimeError):
     """Handles keep running without time advancing."""
 
 
-class Life:
+class SimProcess:
     """One run of a process. Its handles run only while it is alive and not frozen."""
 
     def __init__(self, name: str) -> None:
@@ -81,7 +81,7 @@ class Life:
         loop.call_later(delay_s, work, *arguments, context=self.context)
 
 
-def current_life() -> Life | None:
+def current_process() -> SimProcess | None:
     """Returns the process whose code is running."""
     return _life.get()
 
@@ -134,13 +134,13 @@ class SimLoop(asyncio.BaseEventLoop):
     ) -> asyncio.Task[T]:
         if context is None:
             task: asyncio.Task[T] = SimTask(coro, loop=self, name=name)
-            life = _life.get()
+            proc = _life.get()
         else:
             task = SimTask(coro, loop=self, name=name, context=context)
-            life = context.get(_life)
-        if life is not None:
-            life.tasks[task] = None
-            task.add_done_callback(life.tasks.pop)
+            proc = context.get(_life)
+        if proc is not None:
+            proc.tasks[task] = None
+            task.add_done_callback(proc.tasks.pop)
         return task
 
     def call_soon(  # type: ignore[override]
@@ -184,14 +184,14 @@ class SimLoop(asyncio.BaseEventLoop):
             handle = ready.popleft()
             if handle._cancelled:
                 continue
-            life = handle._context.get(_life)
-            if life is None or life.running:
+            proc = handle._context.get(_life)
+            if proc is None or proc.running:
                 handle._run()
                 count += 1
-            elif life.frozen and life.alive:
-                life.held.append(handle)
+            elif proc.frozen and proc.alive:
+                proc.held.append(handle)
             else:
-                life.dropped.append(handle)
+                proc.dropped.append(handle)
         self.steps += count
         if self._now != began or count == 0:
             return

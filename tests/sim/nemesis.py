@@ -17,19 +17,19 @@ from locks.messages import ForceRelease, encode
 from node.drives.gate import operation_of
 from node.protocol import drive_ops
 from tests.sim.filesystem import Disk
-from tests.sim.loop import Life
+from tests.sim.loop import SimProcess
 
 if TYPE_CHECKING:
     from tests.sim.drive import SimDrive
-    from tests.sim.world import World
+    from tests.sim.world import SimulatedCluster
 
 Nemesis = Callable[["Harm"], Awaitable[None]]
 
 
-class Harm:
+class FaultInjector:
     """The state and random generator that the nemeses of one run share."""
 
-    def __init__(self, world: World, rng: Random) -> None:
+    def __init__(self, world: SimulatedCluster, rng: Random) -> None:
         self.world = world
         self.rng = rng
         self.destroyed = False
@@ -48,7 +48,7 @@ class Harm:
 
     def note(self, kind: str, what: str) -> None:
         self.world.faults[kind] += 1
-        self.world.tell("nemesis", f"{kind}: {what}")
+        self.world.note("nemesis", f"{kind}: {what}")
 
     def cut_power(self, number: int) -> None:
         if self.world.boxes[number].powered:
@@ -58,10 +58,10 @@ class Harm:
         if not self.world.boxes[number].powered:
             self.world.power_on(number)
 
-    def heal(self) -> None:
+    def clear(self) -> None:
         """Removes all remaining faults."""
         world = self.world
-        world.on_verb = lambda number, drive, frame: None
+        world.on_drive_op = lambda number, drive, frame: None
         world.network.on_message = lambda source, target: None
         world.network.clog.clear()
         world.network.cut.clear()
@@ -78,91 +78,91 @@ def _restore(drive: SimDrive) -> None:
     drive.slowness = 1.0
     drive.disk.full = False
     drive.disk.before = lambda operation, path: None
-    if drive.process is not None and drive.process.life.frozen:
-        drive.process.life.thaw()
+    if drive.process is not None and drive.process.proc.frozen:
+        drive.process.proc.thaw()
 
 
-async def one_node_off(harm: Harm) -> None:
-    number = harm.node()
-    harm.cut_power(number)
-    await harm.pause(0.2, 15)
-    harm.give_power(number)
+async def one_node_off(faults: FaultInjector) -> None:
+    number = faults.node()
+    faults.cut_power(number)
+    await faults.pause(0.2, 15)
+    faults.give_power(number)
 
 
-async def two_nodes_off(harm: Harm) -> None:
-    first, second = harm.rng.sample(list(harm.world.boxes), 2)
-    harm.cut_power(first)
-    await harm.pause(0, 3)
-    harm.cut_power(second)
-    await harm.pause(0.5, 10)
-    harm.give_power(first)
-    await harm.pause(0, 5)
-    harm.give_power(second)
+async def two_nodes_off(faults: FaultInjector) -> None:
+    first, second = faults.rng.sample(list(faults.world.boxes), 2)
+    faults.cut_power(first)
+    await faults.pause(0, 3)
+    faults.cut_power(second)
+    await faults.pause(0.5, 10)
+    faults.give_power(first)
+    await faults.pause(0, 5)
+    faults.give_power(second)
 
 
-async def rolling(harm: Harm) -> None:
-    for number in harm.rng.sample(list(harm.world.boxes), 4):
-        harm.cut_power(number)
-        await harm.pause(0.2, 5)
-        harm.give_power(number)
-        await harm.pause(0, 8)
+async def rolling(faults: FaultInjector) -> None:
+    for number in faults.rng.sample(list(faults.world.boxes), 4):
+        faults.cut_power(number)
+        await faults.pause(0.2, 5)
+        faults.give_power(number)
+        await faults.pause(0, 8)
 
 
-async def all_nodes_off(harm: Harm) -> None:
-    numbers = harm.rng.sample(list(harm.world.boxes), len(harm.world.boxes))
+async def all_nodes_off(faults: FaultInjector) -> None:
+    numbers = faults.rng.sample(list(faults.world.boxes), len(faults.world.boxes))
     for number in numbers:
-        harm.cut_power(number)
-        await harm.pause(0, 0.002)
-    await harm.pause(0.1, 3)
-    for number in harm.rng.sample(numbers, len(numbers)):
-        harm.give_power(number)
-        await harm.pause(0, 2)
+        faults.cut_power(number)
+        await faults.pause(0, 0.002)
+    await faults.pause(0.1, 3)
+    for number in faults.rng.sample(numbers, len(numbers)):
+        faults.give_power(number)
+        await faults.pause(0, 2)
 
 
-async def off_at_a_step(harm: Harm) -> None:
+async def off_at_a_step(faults: FaultInjector) -> None:
     """Cuts the power before a node's k-th next drive operation or message."""
-    number, left = harm.node(), harm.rng.randrange(1, 300)
-    count_drive_ops = harm.rng.random() < 0.5
-    name, world = harm.name(number), harm.world
+    number, left = faults.node(), faults.rng.randrange(1, 300)
+    count_drive_ops = faults.rng.random() < 0.5
+    name, world = faults.name(number), faults.world
 
     def step() -> None:
         nonlocal left
         left -= 1
         if left == 0:
-            harm.cut_power(number)
+            faults.cut_power(number)
 
     if count_drive_ops:
-        world.on_verb = lambda n, drive, frame: step() if n == number else None
+        world.on_drive_op = lambda n, drive, frame: step() if n == number else None
     else:
         world.network.on_message = lambda source, target: step() if source == name else None
-    await harm.pause(2, 8)
-    world.on_verb = lambda n, drive, frame: None
+    await faults.pause(2, 8)
+    world.on_drive_op = lambda n, drive, frame: None
     world.network.on_message = lambda source, target: None
-    await harm.pause(0.1, 4)
-    harm.give_power(number)
+    await faults.pause(0.1, 4)
+    faults.give_power(number)
 
 
-async def killed(harm: Harm) -> None:
-    harm.world.kill(harm.node(), harm.rng.uniform(0.2, 3))
-    await harm.pause(1, 4)
+async def killed(faults: FaultInjector) -> None:
+    faults.world.kill(faults.node(), faults.rng.uniform(0.2, 3))
+    await faults.pause(1, 4)
 
 
-async def killed_workers(harm: Harm) -> None:
-    for _ in range(harm.rng.randrange(1, 6)):
-        harm.world.kill_worker(harm.node())
-        await harm.pause(0, 2)
+async def killed_workers(faults: FaultInjector) -> None:
+    for _ in range(faults.rng.randrange(1, 6)):
+        faults.world.kill_worker(faults.node())
+        await faults.pause(0, 2)
 
 
-async def frozen(harm: Harm) -> None:
-    number = harm.node()
-    harm.world.freeze(number)
-    await harm.pause(0.5, 16)
-    harm.world.thaw(number)
+async def frozen(faults: FaultInjector) -> None:
+    number = faults.node()
+    faults.world.freeze(number)
+    await faults.pause(0.5, 16)
+    faults.world.thaw(number)
 
 
-async def frozen_lock_holder(harm: Harm) -> None:
+async def frozen_lock_holder(faults: FaultInjector) -> None:
     """Freezes a node in the middle of a commit, while its lease expires and other writers continue."""
-    number, world = harm.node(), harm.world
+    number, world = faults.node(), faults.world
     armed = True
 
     def freeze(n: int, _drive: SimDrive, frame: bytes) -> None:
@@ -171,56 +171,56 @@ async def frozen_lock_holder(harm: Harm) -> None:
             armed = False
             world.freeze(number)
             # Long enough for others to proceed, and sometimes short enough for its links to survive.
-            short = harm.rng.random() < 0.6
-            for_s = harm.rng.uniform(1.5, 2.6) if short else harm.rng.uniform(3, 15)
-            world.life.after(for_s, world.thaw, number)
+            short = faults.rng.random() < 0.6
+            for_s = faults.rng.uniform(1.5, 2.6) if short else faults.rng.uniform(3, 15)
+            world.proc.after(for_s, world.thaw, number)
 
-    world.on_verb = freeze
-    await harm.pause(5, 18)
-    world.on_verb = lambda n, drive, frame: None
+    world.on_drive_op = freeze
+    await faults.pause(5, 18)
+    world.on_drive_op = lambda n, drive, frame: None
     world.thaw(number)
 
 
-async def locks_released(harm: Harm) -> None:
+async def locks_released(faults: FaultInjector) -> None:
     """Keeps force-releasing all locks while links lag, so that writers collide at the drives.
 
     Safety must rest on the drives' base check and fence, never on a lock.
     """
-    world, network = harm.world, harm.world.network
-    harm.note("locks released", "all object locks")
-    lag_s = harm.rng.choice((0.0, 0.01, 0.05))
+    world, network = faults.world, faults.world.network
+    faults.note("locks released", "all object locks")
+    lag_s = faults.rng.choice((0.0, 0.01, 0.05))
     for a in world.names:
         for b in world.names:
-            if a != b and harm.rng.random() < 0.5:
-                network.clog[a, b] = harm.rng.uniform(0, lag_s)
-    until = world.now + harm.rng.uniform(4, 10)
+            if a != b and faults.rng.random() < 0.5:
+                network.clog[a, b] = faults.rng.uniform(0, lag_s)
+    until = world.now + faults.rng.uniform(4, 10)
     while world.now < until:
         for box in world.boxes.values():
-            if box.serving and box.life is not None:
-                box.life.soon(let_go, world, box.number)
+            if box.serving and box.proc is not None:
+                box.proc.soon(release_locks, world, box.number)
         await asyncio.sleep(0.004)
     network.clog.clear()
 
 
-async def late_commits(harm: Harm) -> None:
+async def late_commits(faults: FaultInjector) -> None:
     """Delays one node's messages to some others, while no lock keeps competing writers out."""
-    world, network = harm.world, harm.world.network
-    number = harm.node()
-    late = harm.rng.sample(harm.others(number), harm.rng.randrange(1, 4))
-    harm.note("late commits", f"{harm.name(number)} to {' '.join(map(harm.name, late))}")
-    until = world.now + harm.rng.uniform(3, 8)
+    world, network = faults.world, faults.world.network
+    number = faults.node()
+    late = faults.rng.sample(faults.others(number), faults.rng.randrange(1, 4))
+    faults.note("late commits", f"{faults.name(number)} to {' '.join(map(faults.name, late))}")
+    until = world.now + faults.rng.uniform(3, 8)
     while world.now < until:
-        delay_s = harm.rng.uniform(0.1, 1.5)
+        delay_s = faults.rng.uniform(0.1, 1.5)
         for other in late:
-            network.clog[harm.name(number), harm.name(other)] = delay_s
+            network.clog[faults.name(number), faults.name(other)] = delay_s
         for box in world.boxes.values():
-            if box.serving and box.life is not None:
-                box.life.soon(let_go, world, box.number)
+            if box.serving and box.proc is not None:
+                box.proc.soon(release_locks, world, box.number)
         await asyncio.sleep(0.02)
     network.clog.clear()
 
 
-def let_go(world: World, number: int) -> None:
+def release_locks(world: SimulatedCluster, number: int) -> None:
     """Force-releases all object locks on one node's lock server."""
     locks = world.engine(number).locks
     for entry in locks.table.snapshot(world.now):
@@ -228,188 +228,190 @@ def let_go(world: World, number: int) -> None:
             locks.notify_encoded(encode(ForceRelease(entry.resource)))
 
 
-async def clock_jump(harm: Harm) -> None:
-    number = harm.node()
-    jump_s = harm.rng.choice((-86400.0, -3600.0, -30.0, 30.0, 3600.0, 86400.0))
-    harm.note("clock jump", f"{harm.name(number)} by {jump_s:.0f} s")
-    harm.world.boxes[number].wall_offset_s += jump_s
-    if harm.rng.random() < 0.5:
-        harm.cut_power(number)
-        await harm.pause(0.1, 3)
-        harm.give_power(number)
-    await harm.pause(3, 12)
-    harm.world.boxes[number].wall_offset_s = 0.0
+async def clock_jump(faults: FaultInjector) -> None:
+    number = faults.node()
+    jump_s = faults.rng.choice((-86400.0, -3600.0, -30.0, 30.0, 3600.0, 86400.0))
+    faults.note("clock jump", f"{faults.name(number)} by {jump_s:.0f} s")
+    faults.world.boxes[number].wall_offset_s += jump_s
+    if faults.rng.random() < 0.5:
+        faults.cut_power(number)
+        await faults.pause(0.1, 3)
+        faults.give_power(number)
+    await faults.pause(3, 12)
+    faults.world.boxes[number].wall_offset_s = 0.0
 
 
-def _between(harm: Harm, number: int, other: int, *, both: bool = True) -> list[tuple[str, str]]:
-    a, b = harm.name(number), harm.name(other)
+def _between(
+    faults: FaultInjector, number: int, other: int, *, both: bool = True
+) -> list[tuple[str, str]]:
+    a, b = faults.name(number), faults.name(other)
     return [(a, b), (b, a)] if both else [(a, b)]
 
 
-async def isolated(harm: Harm) -> None:
-    await _isolate(harm, 0.5, 14)
+async def isolated(faults: FaultInjector) -> None:
+    await _isolate(faults, 0.5, 14)
 
 
-async def isolated_for_long(harm: Harm) -> None:
+async def isolated_for_long(faults: FaultInjector) -> None:
     """Isolates a node for longer than any lease."""
-    await _isolate(harm, 12, 18)
+    await _isolate(faults, 12, 18)
 
 
-async def _isolate(harm: Harm, low_s: float, high_s: float) -> None:
-    number = harm.node()
-    pairs = [pair for other in harm.others(number) for pair in _between(harm, number, other)]
-    harm.note("isolation", harm.name(number))
+async def _isolate(faults: FaultInjector, low_s: float, high_s: float) -> None:
+    number = faults.node()
+    pairs = [pair for other in faults.others(number) for pair in _between(faults, number, other)]
+    faults.note("isolation", faults.name(number))
     for pair in pairs:
-        harm.world.network.block(*pair)
-    await harm.pause(low_s, high_s)
+        faults.world.network.block(*pair)
+    await faults.pause(low_s, high_s)
     for pair in pairs:
-        harm.world.network.free(*pair)
+        faults.world.network.free(*pair)
 
 
-async def one_way(harm: Harm) -> None:
+async def one_way(faults: FaultInjector) -> None:
     """Blocks some links in one direction."""
     pairs: list[tuple[str, str]] = []
-    for _ in range(harm.rng.randrange(1, 5)):
-        first, second = harm.rng.sample(list(harm.world.boxes), 2)
-        pairs += _between(harm, first, second, both=False)
-    harm.note("one-way cut", " ".join(f"{a}>{b}" for a, b in pairs))
+    for _ in range(faults.rng.randrange(1, 5)):
+        first, second = faults.rng.sample(list(faults.world.boxes), 2)
+        pairs += _between(faults, first, second, both=False)
+    faults.note("one-way cut", " ".join(f"{a}>{b}" for a, b in pairs))
     for pair in pairs:
-        harm.world.network.block(*pair)
-    await harm.pause(0.5, 12)
+        faults.world.network.block(*pair)
+    await faults.pause(0.5, 12)
     for pair in pairs:
-        harm.world.network.free(*pair)
+        faults.world.network.free(*pair)
 
 
-async def clogged(harm: Harm) -> None:
-    first, second = harm.rng.sample(list(harm.world.boxes), 2)
-    delay_s = harm.rng.choice((0.02, 0.2, 0.9, 4.0))
-    harm.note("clog", f"{harm.name(first)} {harm.name(second)} {delay_s} s")
-    for pair in _between(harm, first, second, both=harm.rng.random() < 0.5):
-        harm.world.network.clog[pair] = delay_s
-    await harm.pause(1, 12)
-    harm.world.network.clog.clear()
+async def clogged(faults: FaultInjector) -> None:
+    first, second = faults.rng.sample(list(faults.world.boxes), 2)
+    delay_s = faults.rng.choice((0.02, 0.2, 0.9, 4.0))
+    faults.note("clog", f"{faults.name(first)} {faults.name(second)} {delay_s} s")
+    for pair in _between(faults, first, second, both=faults.rng.random() < 0.5):
+        faults.world.network.clog[pair] = delay_s
+    await faults.pause(1, 12)
+    faults.world.network.clog.clear()
 
 
-async def broken_connections(harm: Harm) -> None:
-    for _ in range(harm.rng.randrange(3, 12)):
-        first, second = harm.rng.sample(list(harm.world.boxes), 2)
-        harm.world.faults["connections"] += harm.world.network.drop_connections(
-            harm.name(first), harm.name(second)
+async def broken_connections(faults: FaultInjector) -> None:
+    for _ in range(faults.rng.randrange(3, 12)):
+        first, second = faults.rng.sample(list(faults.world.boxes), 2)
+        faults.world.faults["connections"] += faults.world.network.drop_connections(
+            faults.name(first), faults.name(second)
         )
-        await harm.pause(0, 1)
+        await faults.pause(0, 1)
 
 
-async def swizzle(harm: Harm) -> None:
+async def swizzle(faults: FaultInjector) -> None:
     """Isolates nodes one after the other, and reconnects them in another order."""
-    chosen = harm.rng.sample(list(harm.world.boxes), harm.rng.randrange(2, 5))
-    harm.note("swizzle", " ".join(map(harm.name, chosen)))
-    network = harm.world.network
+    chosen = faults.rng.sample(list(faults.world.boxes), faults.rng.randrange(2, 5))
+    faults.note("swizzle", " ".join(map(faults.name, chosen)))
+    network = faults.world.network
     for number in chosen:
-        for other in harm.others(number):
-            for pair in _between(harm, number, other):
+        for other in faults.others(number):
+            for pair in _between(faults, number, other):
                 network.block(*pair)
-        await harm.pause(0, 2)
-    for number in harm.rng.sample(chosen, len(chosen)):
-        for other in harm.others(number):
-            for pair in _between(harm, number, other):
+        await faults.pause(0, 2)
+    for number in faults.rng.sample(chosen, len(chosen)):
+        for other in faults.others(number):
+            for pair in _between(faults, number, other):
                 network.free(*pair)
-        await harm.pause(0, 2)
+        await faults.pause(0, 2)
 
 
-def _drive(harm: Harm) -> SimDrive:
-    return harm.rng.choice(harm.world.boxes[harm.node()].drives)
+def _drive(faults: FaultInjector) -> SimDrive:
+    return faults.rng.choice(faults.world.boxes[faults.node()].drives)
 
 
-async def slow_drive(harm: Harm) -> None:
-    drive, factor = _drive(harm), harm.rng.choice((30.0, 300.0, 2000.0))
-    harm.note("slow drive", f"{drive.path} {factor:.0f} times")
+async def slow_drive(faults: FaultInjector) -> None:
+    drive, factor = _drive(faults), faults.rng.choice((30.0, 300.0, 2000.0))
+    faults.note("slow drive", f"{drive.path} {factor:.0f} times")
     drive.slowness = factor
-    await harm.pause(2, 12)
+    await faults.pause(2, 12)
     drive.slowness = 1.0
 
 
-async def hung_drive(harm: Harm) -> None:
-    drive = _drive(harm)
-    life: Life | None = drive.process.life if drive.process is not None else None
-    if life is None or not life.running:
+async def hung_drive(faults: FaultInjector) -> None:
+    drive = _drive(faults)
+    proc: SimProcess | None = drive.process.proc if drive.process is not None else None
+    if proc is None or not proc.running:
         return
-    harm.note("hung drive", drive.path)
-    life.freeze()
-    await harm.pause(1, 12)
-    if life.alive:
-        life.thaw()
+    faults.note("hung drive", drive.path)
+    proc.freeze()
+    await faults.pause(1, 12)
+    if proc.alive:
+        proc.thaw()
 
 
-async def failing_drive(harm: Harm) -> None:
+async def failing_drive(faults: FaultInjector) -> None:
     """Fails a drive's syncs, writes or reads for a while. The drive is failed until a check succeeds."""
-    drive = _drive(harm)
-    only = harm.rng.choice(("fsync", "write", "read"))
-    harm.note("failing drive", f"{drive.path} {only}")
+    drive = _drive(faults)
+    only = faults.rng.choice(("fsync", "write", "read"))
+    faults.note("failing drive", f"{drive.path} {only}")
 
     def fail(operation: str, path: str) -> None:
         if operation == only:
             raise OSError(errno.EIO, os.strerror(errno.EIO), path)
 
     drive.disk.before = fail
-    await harm.pause(0.2, 6)
+    await faults.pause(0.2, 6)
     drive.disk.before = lambda operation, path: None
 
 
-async def full_drive(harm: Harm) -> None:
+async def full_drive(faults: FaultInjector) -> None:
     """Fills one drive or all drives of a node."""
-    drives = harm.world.boxes[harm.node()].drives
-    chosen = drives if harm.rng.random() < 0.3 else [harm.rng.choice(drives)]
-    harm.note("full drive", " ".join(drive.path for drive in chosen))
+    drives = faults.world.boxes[faults.node()].drives
+    chosen = drives if faults.rng.random() < 0.3 else [faults.rng.choice(drives)]
+    faults.note("full drive", " ".join(drive.path for drive in chosen))
     for drive in chosen:
         drive.disk.full = True
-    await harm.pause(1, 12)
+    await faults.pause(1, 12)
     for drive in chosen:
         drive.disk.full = False
 
 
-async def wiped_drive(harm: Harm) -> None:
+async def wiped_drive(faults: FaultInjector) -> None:
     """Replaces a drive with an empty one while its node is off."""
-    if harm.destroyed or harm.world.unrest():
+    if faults.destroyed or faults.world.problems():
         return
-    number = harm.node()
-    drive = harm.rng.choice(harm.world.boxes[number].drives)
-    harm.destroyed = True
-    harm.cut_power(number)
-    await harm.pause(0.1, 4)
-    harm.note("wiped drive", drive.path)
+    number = faults.node()
+    drive = faults.rng.choice(faults.world.boxes[number].drives)
+    faults.destroyed = True
+    faults.cut_power(number)
+    await faults.pause(0.1, 4)
+    faults.note("wiped drive", drive.path)
     drive.wipe()
-    harm.give_power(number)
-    await harm.pause(3, 10)
+    faults.give_power(number)
+    await faults.pause(3, 10)
 
 
-async def older_copy(harm: Harm) -> None:
+async def older_copy(faults: FaultInjector) -> None:
     """Rolls back one drive or all drives of a node by some seconds."""
-    if harm.destroyed or harm.world.unrest():
+    if faults.destroyed or faults.world.problems():
         return
-    number = harm.node()
-    drives = harm.world.boxes[number].drives
-    chosen = drives if harm.rng.random() < 0.3 else [harm.rng.choice(drives)]
-    harm.destroyed = True
+    number = faults.node()
+    drives = faults.world.boxes[number].drives
+    chosen = drives if faults.rng.random() < 0.3 else [faults.rng.choice(drives)]
+    faults.destroyed = True
     images = [drive.image() for drive in chosen]
-    await harm.pause(1, 8)
-    harm.cut_power(number)
-    await harm.pause(0.1, 4)
-    harm.note("older copy", " ".join(drive.path for drive in chosen))
+    await faults.pause(1, 8)
+    faults.cut_power(number)
+    await faults.pause(0.1, 4)
+    faults.note("older copy", " ".join(drive.path for drive in chosen))
     for drive, image in zip(chosen, images, strict=True):
-        drive.put_back(image)
-    harm.give_power(number)
-    await harm.pause(3, 10)
+        drive.roll_back(image)
+    faults.give_power(number)
+    await faults.pause(3, 10)
 
 
-async def bit_rot(harm: Harm) -> None:
+async def bit_rot(faults: FaultInjector) -> None:
     """Flips bits in one drive's shard files and inline shards."""
-    if harm.destroyed or harm.world.unrest():
+    if faults.destroyed or faults.world.problems():
         return
-    drive = _drive(harm)
-    harm.destroyed = True
-    count = rot_files(drive.disk, harm.rng) + drive.log.rot(harm.rng)
-    harm.note("bit rot", f"{drive.path}: {count} places")
-    await harm.pause(1, 5)
+    drive = _drive(faults)
+    faults.destroyed = True
+    count = rot_files(drive.disk, faults.rng) + drive.log.rot(faults.rng)
+    faults.note("bit rot", f"{drive.path}: {count} places")
+    await faults.pause(1, 5)
 
 
 def rot_files(disk: Disk, rng: Random) -> int:
@@ -453,4 +455,4 @@ NEMESES: dict[str, tuple[Nemesis, int]] = {
     "bit rot": (bit_rot, 1),
     "late commits": (late_commits, 2),
 }
-OF_WORKERS: dict[str, tuple[Nemesis, int]] = {"killed workers": (killed_workers, 12)}
+WORKER_NEMESES: dict[str, tuple[Nemesis, int]] = {"killed workers": (killed_workers, 12)}

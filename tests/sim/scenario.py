@@ -20,7 +20,7 @@ from hashlib import md5
 from random import Random
 from xml.etree import ElementTree
 
-from tests.sim.client import Answer
+from tests.sim.client import Response
 from tests.sim.guided import GUIDED
 from tests.sim.history import (
     ABSENT,
@@ -33,10 +33,10 @@ from tests.sim.history import (
     value_of,
 )
 from tests.sim.loop import START_S
-from tests.sim.nemesis import NEMESES, OF_WORKERS, Harm
+from tests.sim.monitors import LeaseWatch, collect_tombstones
+from tests.sim.nemesis import NEMESES, WORKER_NEMESES, FaultInjector
 from tests.sim.switches import off
-from tests.sim.watch import LeaseWatch, collect_tombstones
-from tests.sim.world import World, simulate
+from tests.sim.world import SimulatedCluster, simulate
 
 BUCKET = "bucket"
 CALM_S = 240.0
@@ -86,7 +86,7 @@ class Result:
 
     seed: int
     anomalies: list[str]
-    story: list[str]
+    log: list[str]
     trace: str = ""
     virtual_s: float = 0.0
     real_s: float = 0.0
@@ -101,7 +101,7 @@ class Result:
 class Workload:
     """The clients and the history of their requests."""
 
-    def __init__(self, world: World, plan: Plan) -> None:
+    def __init__(self, world: SimulatedCluster, plan: Plan) -> None:
         self.world, self.plan = world, plan
         self.rng = Random(f"{world.seed}/workload")
         self.history: dict[str, list[Operation]] = {f"key{n:02}": [] for n in range(plan.keys)}
@@ -150,32 +150,34 @@ class Workload:
         self.values += 1
         return self.values
 
-    async def send(self, kind: str, node: int, method: str, path: str, **options: object) -> Answer:
+    async def send(
+        self, kind: str, node: int, method: str, path: str, **options: object
+    ) -> Response:
         """Sends a request, and checks its timeout if the node ran throughout."""
         world = self.world
         box = world.boxes[node]
-        life, frozen, began = box.life, world.faults["freeze"], world.now
-        ran = life is not None and life.running
+        proc, frozen, began = box.proc, world.faults["freeze"], world.now
+        ran = proc is not None and proc.running
         answer = await world.client.request(node, method, f"/{BUCKET}{path}", **options)  # type: ignore[arg-type]
         took_s = world.now - began
-        well = ran and life is not None and life.running and world.faults["freeze"] == frozen
+        well = ran and proc is not None and proc.running and world.faults["freeze"] == frozen
         if well and took_s > BOUND_S[kind]:
-            world.wrong(f"{kind} {path} at {box.name} took {took_s:.1f} s")
+            world.add_anomaly(f"{kind} {path} at {box.name} took {took_s:.1f} s")
         if answer.status == 500:
-            world.wrong(f"{kind} {path} at {box.name}: internal error {answer.body[:300]!r}")
+            world.add_anomaly(f"{kind} {path} at {box.name}: internal error {answer.body[:300]!r}")
         self.done[kind] += 1
         if answer.status == 0 or answer.status >= 500:
             self.failed[kind] += 1
         return answer
 
-    async def read(self, name: str, node: int, key: str) -> Answer:
+    async def read(self, name: str, node: int, key: str) -> Response:
         operation = self.begin(key, Kind.READ, name)
         answer = await self.send("get", node, "GET", f"/{key}")
         if answer.status == 200:
             try:
                 operation.value = value_of(key, answer.body)
             except ValueError as error:
-                self.world.wrong(f"get {key} by {name}: wrong bytes: {error}")
+                self.world.add_anomaly(f"get {key} by {name}: wrong bytes: {error}")
                 return answer
             self._ended(operation, Outcome.DONE)
         elif answer.status == 404 and answer.code == "NoSuchKey":
@@ -194,7 +196,7 @@ class Workload:
     def _ended(self, operation: Operation, outcome: Outcome) -> None:
         operation.end, operation.outcome = self.world.now, outcome
         seen = f" {operation.value}" if operation.kind is not Kind.DELETE else ""
-        self.world.tell(operation.client, f"{operation.kind} {operation.key}{seen} {outcome}")
+        self.world.note(operation.client, f"{operation.kind} {operation.key}{seen} {outcome}")
 
     async def put(self, rng: Random, name: str, node: int, key: str, kind: Kind) -> None:
         size = self._size(rng)
@@ -229,11 +231,11 @@ class Workload:
         elif 400 <= answer.status < 500:
             self._not_done(operation, answer)
 
-    def _not_done(self, operation: Operation, answer: Answer) -> None:
+    def _not_done(self, operation: Operation, answer: Response) -> None:
         """Drops a rejected request from the history. Only clock skew justifies the rejection."""
         self.history[operation.key].remove(operation)
         if answer.code != "RequestTimeTooSkewed":
-            self.world.wrong(f"{operation}: {answer.status} {answer.body[:300]!r}")
+            self.world.add_anomaly(f"{operation}: {answer.status} {answer.body[:300]!r}")
 
     def _size(self, rng: Random) -> int:
         if rng.random() < self.plan.large:
@@ -337,7 +339,7 @@ class Workload:
             for key in self.history:
                 answer = await self.read(f"final{node}", node, key)
                 if answer.status not in (200, 404):
-                    self.world.wrong(
+                    self.world.add_anomaly(
                         f"get {key} at node {node} after recovery: {answer.status} "
                         f"{answer.error} {answer.body[:200]!r}"
                     )
@@ -345,12 +347,12 @@ class Workload:
                     there.add(key)
             listed = await self.listing(f"final{node}", node)
             if listed is None or set(listed) != there:
-                self.world.wrong(f"node {node} lists {listed}, GETs show {sorted(there)}")
+                self.world.add_anomaly(f"node {node} lists {listed}, GETs show {sorted(there)}")
 
     def has_violation(self) -> bool:
         return any(linearizable(history).fine is False for history in self.history.values())
 
-    def judge(self) -> tuple[int, int]:
+    def check_histories(self) -> tuple[int, int]:
         """Checks every key's history. Returns the number of histories and of undetermined ones."""
         undetermined = 0
         for key, history in self.history.items():
@@ -358,16 +360,16 @@ class Workload:
             if verdict.fine is None:
                 undetermined += 1
             elif not verdict.fine:
-                self.world.wrong(f"{key}: " + "\n".join(verdict.story))
+                self.world.add_anomaly(f"{key}: " + "\n".join(verdict.log))
         return len(self.history), undetermined
 
 
-async def storm(world: World, plan: Plan) -> None:
+async def storm(world: SimulatedCluster, plan: Plan) -> None:
     """Runs random nemeses, at most two concurrently, for `plan.storm_s`."""
     rng = Random(f"{world.seed}/nemesis")
-    harm = Harm(world, rng)
-    await harm.pause(1, 3)  # so that there are acknowledged writes to lose
-    every = NEMESES if plan.workers == 1 else NEMESES | OF_WORKERS
+    faults = FaultInjector(world, rng)
+    await faults.pause(1, 3)  # so that there are acknowledged writes to lose
+    every = NEMESES if plan.workers == 1 else NEMESES | WORKER_NEMESES
     names = plan.nemeses if plan.nemeses is not None else tuple(every)
     if names:
         weights = [every[name][1] for name in names]
@@ -377,23 +379,23 @@ async def storm(world: World, plan: Plan) -> None:
             name = rng.choices(names, weights)[0]
             running = [task for task in running if not task.done()]
             if len(running) < 2:
-                world.tell("nemesis", name)
-                running.append(asyncio.ensure_future(_work(harm, name)))
-            await harm.pause(0.5, 6)
+                world.note("nemesis", name)
+                running.append(asyncio.ensure_future(_work(faults, name)))
+            await faults.pause(0.5, 6)
         for task in running:
             task.cancel()
         await asyncio.gather(*running, return_exceptions=True)
     else:
         await asyncio.sleep(plan.storm_s)
-    world.tell("nemesis", "faults removed")
-    harm.heal()
+    world.note("nemesis", "faults removed")
+    faults.clear()
 
 
-async def _work(harm: Harm, name: str) -> None:
-    await (NEMESES | OF_WORKERS)[name][0](harm)
+async def _work(faults: FaultInjector, name: str) -> None:
+    await (NEMESES | WORKER_NEMESES)[name][0](faults)
 
 
-async def scenario(world: World, plan: Plan, result: Result) -> None:
+async def scenario(world: SimulatedCluster, plan: Plan, result: Result) -> None:
     await world.start()
     answer = await world.client.request(1, "PUT", f"/{BUCKET}")
     assert answer.status == 200, answer
@@ -401,12 +403,12 @@ async def scenario(world: World, plan: Plan, result: Result) -> None:
     broken = off(plan.without) if plan.without else contextlib.nullcontext()
     with broken:
         await _storm_and_calm(world, plan, work)
-    result.histories, result.undetermined = work.judge()
+    result.histories, result.undetermined = work.check_histories()
     result.operations = sum(work.done.values())
     result.failed = sum(work.failed.values())
 
 
-async def _storm_and_calm(world: World, plan: Plan, work: Workload) -> None:
+async def _storm_and_calm(world: SimulatedCluster, plan: Plan, work: Workload) -> None:
     if plan.guided:
         await GUIDED[plan.guided](work)
     else:
@@ -414,15 +416,15 @@ async def _storm_and_calm(world: World, plan: Plan, work: Workload) -> None:
     # A negative control ends as soon as its anomaly is certain.
     if not (plan.without and (world.anomalies or work.has_violation())):
         try:
-            await world.settled(plan.calm_s)
+            await world.wait_healthy(plan.calm_s)
         except TimeoutError as error:
-            world.wrong(f"not healthy within {plan.calm_s:.0f} s: {error}")
+            world.add_anomaly(f"not healthy within {plan.calm_s:.0f} s: {error}")
         else:
-            await census(world)
+            await check_redundancy(world)
             await work.read_everything()
 
 
-async def _storm(world: World, plan: Plan, work: Workload) -> None:
+async def _storm(world: SimulatedCluster, plan: Plan, work: Workload) -> None:
     watches = [asyncio.ensure_future(LeaseWatch(world).run())]
     if plan.collect:
         watches.append(asyncio.ensure_future(collect_tombstones(world)))
@@ -435,12 +437,12 @@ async def _storm(world: World, plan: Plan, work: Workload) -> None:
     await asyncio.gather(*watches, return_exceptions=True)
 
 
-async def census(world: World) -> None:
+async def check_redundancy(world: SimulatedCluster) -> None:
     """Checks with a redundancy scan of all drives that every object has all its shards."""
     engine = world.engine(1)
     taken = await world.on(1, engine.census.take(deadline=world.now + 60))
     if not taken.whole:
-        world.wrong(
+        world.add_anomaly(
             f"redundancy scan after recovery: {dict(taken.by_shards)} of {taken.objects} objects, "
             f"every drive: {taken.every_drive}, {taken.short[:5]}"
         )
@@ -449,10 +451,10 @@ async def census(world: World) -> None:
 def run_seed(seed: int, plan: Plan | None = None) -> Result:
     """Runs one seed. An exception in the run counts as an anomaly."""
     plan = plan or Plan(workers=2 if seed % 4 == 3 else 1)
-    result = Result(seed=seed, anomalies=[], story=[])
-    kept: list[World] = []
+    result = Result(seed=seed, anomalies=[], log=[])
+    kept: list[SimulatedCluster] = []
 
-    async def whole(world: World) -> None:
+    async def whole(world: SimulatedCluster) -> None:
         kept.append(world)
         await scenario(world, plan, result)
 
@@ -464,7 +466,7 @@ def run_seed(seed: int, plan: Plan | None = None) -> Result:
     result.real_s = time.perf_counter() - began
     for world in kept:
         result.anomalies += world.anomalies
-        result.story = list(world.story)
+        result.log = list(world.log)
         result.trace, result.faults = world.final_trace, world.faults
         result.virtual_s = world.virtual_s - START_S
         for drive in world.room.drives.values():

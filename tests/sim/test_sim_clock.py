@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.sim.test_sim_world import got, put
-from tests.sim.world import World, simulate
+from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
@@ -13,7 +13,7 @@ DAY_S = 86_400.0
 
 
 def test_clock_jumps_of_a_day_lose_no_data() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
         await put(world, 2, "k", b"before")
@@ -26,7 +26,7 @@ def test_clock_jumps_of_a_day_lose_no_data() -> None:
         await put(world, 3, "other", b"x" * 3_000_000)
         world.boxes[2].wall_offset_s = world.boxes[4].wall_offset_s = 0.0
         await put(world, 4, "k", b"and back")
-        await world.settled(120)
+        await world.wait_healthy(120)
         for number in world.boxes:
             assert await got(world, number, "k") == b"and back"
             assert await got(world, number, "other") == b"x" * 3_000_000
@@ -36,7 +36,7 @@ def test_clock_jumps_of_a_day_lose_no_data() -> None:
 
 @pytest.mark.parametrize("offset_s", [DAY_S, -DAY_S])
 def test_node_that_starts_with_a_wrong_clock_rejoins(offset_s: float) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
         await put(world, 1, "k", b"one")
@@ -45,7 +45,7 @@ def test_node_that_starts_with_a_wrong_clock_rejoins(offset_s: float) -> None:
             world.boxes[4].wall_offset_s = offset
             await put(world, 2, "k", b"%d" % offset)
             world.power_on(4)
-            await world.settled(180)
+            await world.wait_healthy(180)
             assert await got(world, 3, "k") == b"%d" % offset
         assert await got(world, 4, "k") == b"0"
 
@@ -55,21 +55,21 @@ def test_node_that_starts_with_a_wrong_clock_rejoins(offset_s: float) -> None:
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("jump_s", [-86400.0, 86400.0])
 def test_restart_with_an_earlier_clock_takes_a_later_incarnation(jump_s: float) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
         world.power_off(2)
         world.boxes[2].wall_offset_s = jump_s
         world.power_on(2)
-        await world.settled(120)
+        await world.wait_healthy(120)
         # Restart with a correct clock, which is a step back after a forward jump.
         world.power_off(2)
         world.boxes[2].wall_offset_s = 0.0
         world.power_on(2)
-        await world.settled(120)
+        await world.wait_healthy(120)
         answer = await world.client.request(2, "PUT", "/bucket/key", body=b"value")
         assert answer.status == 200, answer
 
     world = simulate(scenario, seed=21)
     assert world.anomalies == []
-    assert sum("later incarnation" in line for line in world.story) == 1
+    assert sum("later incarnation" in line for line in world.log) == 1

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from locks.messages import LockMode
-from tests.sim.asks import CONSOLE_PORT, Ask, console_asks
 from tests.sim.branch import branch
-from tests.sim.client import Answer
-from tests.sim.silence import Call, Silence, ports
-from tests.sim.world import World, simulate
+from tests.sim.client import Response
+from tests.sim.hangs import Call, Hang, intercept_calls
+from tests.sim.sample_requests import CONSOLE_PORT, SampleRequest, console_requests
+from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
@@ -23,7 +23,7 @@ ANSWER_S = 1.0
 TAKES_LONGER = frozenset({"GET /admin/v1/heal/census", "POST /admin/v1/pools"})
 
 
-async def answered(world: World, ask: Ask) -> tuple[str, int, float]:
+async def answered(world: SimulatedCluster, ask: SampleRequest) -> tuple[str, int, float]:
     began = world.now
     answer = await world.client.request(
         HERE,
@@ -40,18 +40,18 @@ async def answered(world: World, ask: Ask) -> tuple[str, int, float]:
 def test_console_responds_within_a_second_after_node_loss() -> None:
     """The failure is not detected yet. Reads run concurrently, and each change in its own branch."""
 
-    async def cut(world: World, *asks: Ask) -> list[tuple[str, int, float]]:
+    async def cut(world: SimulatedCluster, *asks: SampleRequest) -> list[tuple[str, int, float]]:
         world.power_off(GONE)
         await asyncio.sleep(0.05)
         return await asyncio.gather(*(answered(world, ask) for ask in asks))
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         for path in ("/bucket", "/bucket/small"):
             assert (await world.client.request(HERE, "PUT", path)).status == 200
-        await world.settled(60)
+        await world.wait_healthy(60)
         app = await world.boxes[HERE].served(CONSOLE_PORT)[1].application()
-        asks = [ask for ask in console_asks(app) if ask.name not in TAKES_LONGER]
+        asks = [ask for ask in console_requests(app) if ask.name not in TAKES_LONGER]
         looks = [ask for ask in asks if ask.method == "GET"]
         found = await branch(cut(world, *looks))
         for ask in asks:
@@ -64,18 +64,18 @@ def test_console_responds_within_a_second_after_node_loss() -> None:
     assert simulate(scenario, seed=1, console=True).anomalies == []
 
 
-async def locks(world: World, number: int) -> list[dict[str, Any]]:
+async def locks(world: SimulatedCluster, number: int) -> list[dict[str, Any]]:
     """Returns the locks that a node's admin API lists."""
     answer = await world.client.request(number, "GET", "/admin/v1/locks", port=CONSOLE_PORT)
     found: list[dict[str, Any]] = json.loads(answer.body)["locks"]
     return found
 
 
-async def stop(world: World, number: int) -> None:
+async def stop(world: SimulatedCluster, number: int) -> None:
     """Stops a node as SIGTERM does, cancelling the unfinished requests first."""
-    life, running = world.boxes[number].life, world.boxes[number].node
-    assert life is not None and running is not None
-    requests = [task for task in life.tasks if task.get_name() == "request"]
+    proc, running = world.boxes[number].proc, world.boxes[number].node
+    assert proc is not None and running is not None
+    requests = [task for task in proc.tasks if task.get_name() == "request"]
     for task in requests:
         task.cancel()
     if requests:
@@ -83,19 +83,19 @@ async def stop(world: World, number: int) -> None:
     await world.on(number, running.stop())
 
 
-async def put(world: World, number: int) -> Answer:
+async def put(world: SimulatedCluster, number: int) -> Response:
     return await world.client.request(number, "PUT", "/bucket/key", body=b"x")
 
 
 def test_held_lock_is_listed_and_released_by_force_or_shutdown() -> None:
-    async def hold(world: World) -> Any:
+    async def hold(world: SimulatedCluster) -> Any:
         running: Any = world.boxes[OTHER].node
         deadline = running.clock.monotonic() + 5.0
         return await running.engine.lock_service.acquire(
             ("object:bucket/key",), LockMode.WRITE, deadline
         )
 
-    async def released(world: World) -> None:
+    async def released(world: SimulatedCluster) -> None:
         query = (("resource", "object:bucket/key"),)
         answer = await world.client.request(
             HERE, "DELETE", "/admin/v1/locks", query=query, port=CONSOLE_PORT
@@ -105,12 +105,12 @@ def test_held_lock_is_listed_and_released_by_force_or_shutdown() -> None:
         assert (await put(world, 3)).status == 200
         assert world.now - began < 0.5
 
-    async def stopped(world: World) -> None:
+    async def stopped(world: SimulatedCluster) -> None:
         await stop(world, OTHER)
         for number in (1, 3, 4):
             assert await locks(world, number) == []
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(HERE, "PUT", "/bucket")).status == 200
         await asyncio.sleep(1.0)
@@ -127,11 +127,11 @@ def test_held_lock_is_listed_and_released_by_force_or_shutdown() -> None:
 
 
 def test_write_cancelled_by_shutdown_leaves_no_lock() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(HERE, "PUT", "/bucket")).status == 200
         await asyncio.sleep(1.0)
-        drives.silence = Silence(call=Call("drive", "Commit"))
+        drives.hang = Hang(call=Call("drive", "Commit"))
         writing = asyncio.create_task(put(world, OTHER))
         await asyncio.sleep(0.3)
         for number in (1, 3, 4):
@@ -139,21 +139,21 @@ def test_write_cancelled_by_shutdown_leaves_no_lock() -> None:
         await stop(world, OTHER)
         for number in (1, 3, 4):
             assert await locks(world, number) == []
-        drives.speak()
+        drives.resume()
         writing.cancel()
 
-    with ports() as drives:
+    with intercept_calls() as drives:
         assert simulate(scenario, seed=1, console=True).anomalies == []
 
 
 def test_peer_trace_is_shown_and_offline_peer_is_reported() -> None:
-    async def ask(world: World, path: str, *query: tuple[str, str]) -> tuple[int, Any]:
+    async def ask(world: SimulatedCluster, path: str, *query: tuple[str, str]) -> tuple[int, Any]:
         answer = await world.client.request(
             HERE, "GET", f"/admin/v1/{path}", query=query, port=CONSOLE_PORT
         )
         return answer.status, json.loads(answer.body)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(OTHER, "PUT", "/bucket")).status == 200
         assert (await world.client.request(OTHER, "GET", "/bucket/none")).status == 404

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from node.limits import LOCK_LEASE_S, OFFLINE_AFTER_S
-from tests.sim.asks import CONSOLE_PORT
-from tests.sim.world import World, simulate
+from tests.sim.sample_requests import CONSOLE_PORT
+from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
@@ -18,7 +18,7 @@ HERE = 1
 
 
 async def end(
-    world: World, action: str, node: int, *, asked: int = HERE, force: bool = False
+    world: SimulatedCluster, action: str, node: int, *, asked: int = HERE, force: bool = False
 ) -> tuple[int, Any]:
     body = {"node": f"node{node}:9002", "force": force}
     answer = await world.client.request(
@@ -32,7 +32,7 @@ async def end(
     return answer.status, json.loads(answer.body)
 
 
-async def standing(world: World, node: int) -> tuple[int, Any]:
+async def standing(world: SimulatedCluster, node: int) -> tuple[int, Any]:
     answer = await world.client.request(
         HERE,
         "GET",
@@ -43,17 +43,17 @@ async def standing(world: World, node: int) -> tuple[int, Any]:
     return answer.status, json.loads(answer.body)
 
 
-async def put(world: World, number: int = HERE) -> int:
+async def put(world: SimulatedCluster, number: int = HERE) -> int:
     return (await world.client.request(number, "PUT", "/bucket/key", body=b"x")).status
 
 
-async def start(world: World) -> None:
+async def start(world: SimulatedCluster) -> None:
     await world.start()
     assert (await world.client.request(HERE, "PUT", "/bucket")).status == 200
     await asyncio.sleep(1.0)
 
 
-def lingers(world: World, node: int) -> None:
+def lingers(world: SimulatedCluster, node: int) -> None:
     """Keeps a stopping node's peer links open for two more seconds."""
     server: Any = world.boxes[node].node.peer_server
     stop = server.stop
@@ -66,7 +66,7 @@ def lingers(world: World, node: int) -> None:
 
 
 def test_concurrent_restart_requests_run_one_at_a_time() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await start(world)
         lingers(world, 2)
         lingers(world, 3)
@@ -87,13 +87,13 @@ def test_concurrent_restart_requests_run_one_at_a_time() -> None:
         box = world.boxes[2 if other == 3 else 3]
         assert box.serving and box.node is not None and box.node.incarnation > going["incarnation"]
         assert await put(world) == 200
-        await world.settled(60)
+        await world.wait_healthy(60)
 
     assert simulate(scenario, seed=1, console=True).anomalies == []
 
 
 def test_needed_node_stops_only_when_forced() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await start(world)
         world.power_off(4)
         await asyncio.sleep(OFFLINE_AFTER_S + 1.0)
@@ -111,15 +111,15 @@ def test_needed_node_stops_only_when_forced() -> None:
 
 
 def test_stopped_node_stays_down_and_blocks_further_stops() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await start(world)
         status, before = await standing(world, 2)
         assert status == 200 and before["takes_writes"]
         status, reply = await end(world, "stop", 2)
         assert status == 202 and reply["incarnation"] == before["incarnation"]
-        await world.until(lambda: world.boxes[2].life is None, 10)
+        await world.until(lambda: world.boxes[2].proc is None, 10)
         await asyncio.sleep(LOCK_LEASE_S + 1.0)  # until the stop's lock has expired
-        assert world.boxes[2].life is None
+        assert world.boxes[2].proc is None
         assert (await end(world, "stop", 3))[0] == 409
         assert await put(world) == 200
 

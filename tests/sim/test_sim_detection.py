@@ -15,7 +15,7 @@ from node.cluster.membership import Status
 from node.errors import HoldfastError
 from node.rpc.methods import Method
 from tests.sim.branch import branch
-from tests.sim.world import World, simulate
+from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
@@ -24,7 +24,7 @@ SUSPECT_S, DEAD_S = 2.0, 3.0
 USED_AGAIN_S = 2.0  # from its first heartbeat
 
 
-def cut(world: World, *, there: bool, back: bool) -> None:
+def cut(world: SimulatedCluster, *, there: bool, back: bool) -> None:
     name = world.boxes[GONE].name
     for other in world.names:
         if other != name:
@@ -34,14 +34,14 @@ def cut(world: World, *, there: bool, back: bool) -> None:
                 world.network.block(name, other)
 
 
-def joined(world: World) -> None:
+def joined(world: SimulatedCluster) -> None:
     name = world.boxes[GONE].name
     for other in world.names:
         world.network.free(other, name)
         world.network.free(name, other)
 
 
-Change = Callable[[World], None]
+Change = Callable[[SimulatedCluster], None]
 FAILURES: dict[str, tuple[Change, Change]] = {
     "power-off": (lambda w: w.power_off(GONE), lambda w: w.power_on(GONE)),
     "frozen": (lambda w: w.freeze(GONE), lambda w: w.thaw(GONE)),
@@ -51,22 +51,22 @@ FAILURES: dict[str, tuple[Change, Change]] = {
 }
 
 
-def seen_by(world: World, number: int) -> Status:
+def seen_by(world: SimulatedCluster, number: int) -> Status:
     running = world.boxes[number].node
     assert running is not None
     return running.membership.state(world.boxes[GONE].name).status
 
 
-async def when(world: World, what: Callable[[], bool], bound_s: float) -> float:
+async def when(world: SimulatedCluster, what: Callable[[], bool], timeout_s: float) -> float:
     """Returns the time until `what` is true, polling every 10 ms."""
     began = world.now
     while not what():
-        assert world.now - began < bound_s, "timed out"
+        assert world.now - began < timeout_s, "timed out"
         await asyncio.sleep(0.01)
     return world.now - began
 
 
-async def wait_for_it(world: World, number: int) -> tuple[float, str]:
+async def wait_for_it(world: SimulatedCluster, number: int) -> tuple[float, str]:
     """Calls the failed node repeatedly. Returns the time at which a call failed with the node declared offline."""
     running = world.boxes[number].node
     assert running is not None
@@ -85,7 +85,7 @@ async def wait_for_it(world: World, number: int) -> tuple[float, str]:
 def test_node_failure_and_return_are_detected_in_time() -> None:
     found: dict[str, dict[str, float]] = {}
 
-    async def die(world: World, kill: Change, back: Change) -> dict[str, float]:
+    async def die(world: SimulatedCluster, kill: Change, back: Change) -> dict[str, float]:
         others = [n for n in world.boxes if n != GONE]
         asking = [asyncio.create_task(world.on(n, wait_for_it(world, n))) for n in others]
         await asyncio.sleep(0.05)
@@ -123,7 +123,7 @@ def test_node_failure_and_return_are_detected_in_time() -> None:
             "used": world.now - first,
         }
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         for failure, (kill, back) in FAILURES.items():
             found[failure] = await branch(die(world, kill, back))
@@ -144,7 +144,7 @@ LOADED_S = 3600.0
 def test_an_hour_of_cpu_starvation_declares_no_node_offline() -> None:
     """Each process is frozen for a third of the time, for up to 1.5 s at a stretch."""
 
-    async def starve(world: World, number: int) -> None:
+    async def starve(world: SimulatedCluster, number: int) -> None:
         rng = random.Random(number)
         until = world.now + LOADED_S
         while world.now < until:
@@ -153,7 +153,7 @@ def test_an_hour_of_cpu_starvation_declares_no_node_offline() -> None:
             await asyncio.sleep(min(1.5, rng.expovariate(1 / 0.2)))
             world.thaw(number)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         for number, box in world.boxes.items():
             await world.on(number, world.engine(number).runner.stop())

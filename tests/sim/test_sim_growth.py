@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import node.app.engine
-from tests.sim.world import World, simulate
+from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
@@ -18,7 +18,7 @@ def test_identity_majority_counts_nodes_added_during_startup(
 ) -> None:
     create = node.app.engine.create_identity
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         async def created(*arguments: Any, **named: Any) -> Any:
             engine: Any = next(
                 box.node.engine
@@ -32,7 +32,7 @@ def test_identity_majority_counts_nodes_added_during_startup(
             return identity
 
         monkeypatch.setattr(node.app.engine, "create_identity", created)
-        world.network.start(world.life)
+        world.network.start(world.proc)
         for number in world.boxes:
             world.power_on(number)
         await world.until(lambda: world.boxes[1].serving, 60)

@@ -9,7 +9,7 @@ import re
 import pytest
 
 from node.limits import MIB, MIN_CLIENT_BYTES_PER_S
-from tests.sim.world import World, simulate
+from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
@@ -19,7 +19,7 @@ def test_direct_writes_survive_power_off_of_all_nodes(seed):
     rng = random.Random(seed)
     answered, in_flight = (rng.randbytes(rng.randrange(2 * MIB, 7 * MIB)) for _ in range(2))
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         request = world.client.request
         assert (await request(1, "PUT", "/bucket")).status == 200
@@ -33,7 +33,7 @@ def test_direct_writes_survive_power_off_of_all_nodes(seed):
         for number in world.boxes:
             world.power_on(number)
         await world.until(world.all_serving, 60)
-        await world.settled(60)
+        await world.wait_healthy(60)
         assert (await request(3, "GET", "/bucket/key")).body in allowed
 
     simulate(scenario, seed=seed)
@@ -43,7 +43,7 @@ def test_a_slow_client_may_take_minutes_over_a_large_stripe():
     """The peers receive nothing of the upload meanwhile."""
     part = random.Random(1).randbytes(5 * MIB)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         request = world.client.request
         assert (await request(1, "PUT", "/bucket")).status == 200

@@ -7,7 +7,7 @@ from itertools import permutations
 import pytest
 
 from tests.sim.test_sim_world import put
-from tests.sim.world import Box, World, simulate
+from tests.sim.world import SimMachine, SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
@@ -19,7 +19,7 @@ SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(1, 12
 def test_restarted_lock_server_keeps_no_stale_lock(seed: int) -> None:
     """A stale lock would go unnoticed until another node fails, and then block its key for a lease."""
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
         world.power_off(3)
@@ -43,7 +43,7 @@ def failures_while_nodes_take_turns(seed: int) -> list[str]:
     """Fails each node as soon as the cluster can spare it, and returns the failed requests."""
     rng, failed = random.Random(seed), []
 
-    async def client(world: World, number: int) -> None:
+    async def client(world: SimulatedCluster, number: int) -> None:
         box = world.boxes[at := 1 + number % 4]
         while True:
             await asyncio.sleep(rng.uniform(0.0, 0.4))
@@ -57,7 +57,7 @@ def failures_while_nodes_take_turns(seed: int) -> list[str]:
             if answer.status not in (200, 204, 404) and box.cuts == cuts:
                 failed.append(f"{began:.3f} to {world.now:.3f} {method} {path}: {answer.code}")
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
         for pair in permutations(world.network.hosts, 2):  # as on a busy machine
@@ -81,11 +81,11 @@ def failures_while_nodes_take_turns(seed: int) -> list[str]:
     return failed + world.anomalies
 
 
-def is_ready(box: Box) -> bool:
+def is_ready(box: SimMachine) -> bool:
     return box.serving and box.node.health.ready_write()[0]
 
 
-def may_be_spared(box: Box) -> bool:
+def may_be_spared(box: SimMachine) -> bool:
     return box.serving and box.node.health.cluster(True)[0]
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from locks.messages import LockMode
 from tests.sim.test_sim_world import got, put
-from tests.sim.world import World, simulate
+from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
@@ -18,13 +18,13 @@ REPAIR_BEGINS_S = 5.0
 SERVES_S = 6.0  # from the start of the last node's process; less than a lock lease
 
 
-def repaired(world: World) -> float:
+def repaired(world: SimulatedCluster) -> float:
     running: list[Any] = [box.node for box in world.boxes.values() if box.node is not None]
     return sum(node.metrics.repair.repaired_shards.cell().value for node in running)
 
 
 def test_returning_node_is_repaired_and_cluster_serves_soon_after_blackout() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
         world.power_off(GONE)
@@ -37,14 +37,14 @@ def test_returning_node_is_repaired_and_cluster_serves_soon_after_blackout() -> 
         name = world.boxes[GONE].name
         await world.until(lambda: running.membership.state(name).status == "up", 30)
         await world.until(lambda: repaired(world) > before, REPAIR_BEGINS_S)
-        await world.settled(60)
+        await world.wait_healthy(60)
         assert not (await world.on(1, census(world))).short
 
         for number in world.boxes:
             world.power_off(number)
         for number in world.boxes:
             world.power_on(number)
-        await world.until(lambda: all(box.life for box in world.boxes.values()), 10)
+        await world.until(lambda: all(box.proc for box in world.boxes.values()), 10)
         await world.until(lambda: all(map(takes_writes, world.boxes.values())), SERVES_S)
         assert await got(world, 2, "missed7") == b"x"
 
@@ -52,7 +52,7 @@ def test_returning_node_is_repaired_and_cluster_serves_soon_after_blackout() -> 
 
 
 def test_returning_node_does_not_keep_the_locks_of_an_offline_node() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
 
         async def take(number: int) -> Any:
@@ -69,7 +69,7 @@ def test_returning_node_does_not_keep_the_locks_of_an_offline_node() -> None:
     assert simulate(scenario, seed=1).anomalies == []
 
 
-async def census(world: World) -> Any:
+async def census(world: SimulatedCluster) -> Any:
     taker = world.engine(1).census
     await taker.take(deadline=world.now + 60)
     return taker.last
@@ -83,7 +83,7 @@ def takes_writes(box: Any) -> bool:
 def test_a_lock_release_that_is_lost_with_its_link_is_sent_again(outage_s):
     """With one more node offline, every lock server is needed, also the one that missed the release."""
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
         writer, server = world.boxes[1].name, world.boxes[2].name

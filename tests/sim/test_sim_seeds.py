@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from tests.sim.__main__ import Report, main, run_budget, seconds, story_of
+from tests.sim.__main__ import Report, log_of, main, run_budget, seconds
 from tests.sim.hash_seeds import printed_under
 from tests.sim.scenario import Plan, Result, run_seed
 
@@ -22,7 +22,7 @@ def test_random_seeds_find_no_anomaly() -> None:
     report = run_budget(BUDGET_S, jobs=1)
     print(f"\n{report}")
     for result in report.bad:
-        print(story_of(result))
+        print(log_of(result))
     assert not report.bad, f"{report}"
     assert report.operations > 0 and report.histories > 0
 
@@ -51,11 +51,11 @@ def test_fault_run_is_independent_of_the_hash_seed() -> None:
 
 
 def test_failing_seed_is_reported_with_log_and_replay_command() -> None:
-    result = Result(seed=7, anomalies=["key01: no order explains"], story=["1.0 node1 power off"])
+    result = Result(seed=7, anomalies=["key01: no order explains"], log=["1.0 node1 power off"])
     report = Report(real_s=1.0)
     report.add(result)
     assert "make sim SEED=7" in str(report)
-    assert "power off" in story_of(result) and "no order explains" in story_of(result)
+    assert "power off" in log_of(result) and "no order explains" in log_of(result)
 
 
 def test_budgets_have_units() -> None:

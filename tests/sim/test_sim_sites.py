@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from tests.sim.world import World, simulate
+from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
@@ -14,7 +14,7 @@ ROUND_TRIP_S = 0.04
 BODIES = {"small": 1000, "large": 3 * 1024 * 1024}
 
 
-def put_apart(world: World) -> None:
+def put_apart(world: SimulatedCluster) -> None:
     site_of = {volume.node: volume.site for volume in world.volumes}
     for source, target in itertools.permutations(world.names, 2):
         if site_of[source] != site_of[target]:
@@ -25,29 +25,29 @@ def body_of(name: str) -> bytes:
     return name.encode() * (BODIES[name.split("-")[0]] // len(name))
 
 
-async def put(world: World, number: int, name: str) -> int:
+async def put(world: SimulatedCluster, number: int, name: str) -> int:
     answer = await world.client.request(number, "PUT", f"/bucket/{name}", body=body_of(name))
     return answer.status
 
 
-async def get(world: World, number: int, name: str) -> int:
+async def get(world: SimulatedCluster, number: int, name: str) -> int:
     """Returns the status of a GET, and checks its body."""
     answer = await world.client.request(number, "GET", f"/bucket/{name}")
     assert answer.status != 200 or answer.body == body_of(name)
     return answer.status
 
 
-async def started(world: World) -> None:
+async def started(world: SimulatedCluster) -> None:
     put_apart(world)
     await world.start()
     assert (await world.client.request(1, "PUT", "/bucket")).status == 200
     for kind in BODIES:
         for number in world.boxes:
             assert await put(world, number, f"{kind}-{number}") == 200
-    await world.until(lambda: not world.unrest(), 10.0)
+    await world.until(lambda: not world.problems(), 10.0)
 
 
-def metric(world: World, number: int, name: str) -> float:
+def metric(world: SimulatedCluster, number: int, name: str) -> float:
     """Returns the sum of a metric over all labels."""
     running = world.boxes[number].node
     assert running is not None
@@ -57,7 +57,7 @@ def metric(world: World, number: int, name: str) -> float:
 
 @pytest.mark.timeout(600)
 def test_two_sites_read_locally_and_serve_reads_after_site_loss() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await started(world)
         for number in (1, 4):
             for _ in range(10):
@@ -71,7 +71,7 @@ def test_two_sites_read_locally_and_serve_reads_after_site_loss() -> None:
             assert metric(world, number, "holdfast_hedges_total") == 0
             assert metric(world, number, "holdfast_peer_slow") == 0
             assert metric(world, number, "holdfast_stragglers_total") == 0
-        await world.until(lambda: not world.unrest(), 10.0)
+        await world.until(lambda: not world.problems(), 10.0)
 
         assert await put(world, 1, "small-last") == 200
         world.power_off(1)
@@ -83,7 +83,7 @@ def test_two_sites_read_locally_and_serve_reads_after_site_loss() -> None:
         assert await put(world, 4, "small-refused") == 503
         world.power_on(1)
         world.power_on(2)
-        await world.settled(60.0)
+        await world.wait_healthy(60.0)
         assert await get(world, 4, "small-last") == 200
         assert await put(world, 4, "small-after") == 200
 
@@ -99,7 +99,7 @@ def test_two_sites_read_locally_and_serve_reads_after_site_loss() -> None:
 
 @pytest.mark.timeout(600)
 def test_three_sites_serve_writes_after_site_loss() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await started(world)
         last = (world.names[0], world.names[5])
         world.network.clog[last] = 0.1

@@ -13,7 +13,7 @@ import pytest
 
 from node.status.cluster_view import ClusterView
 from tests.sim.branch import branch
-from tests.sim.world import World, simulate
+from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
@@ -33,7 +33,7 @@ KINDS = {
 }
 
 
-async def load(world: World, seconds: float) -> Times:
+async def load(world: SimulatedCluster, seconds: float) -> Times:
     """Sends each kind of request repeatedly to one node, and returns the latencies."""
     until = world.now + seconds
     times: Times = {kind: [] for kind in KINDS}
@@ -54,7 +54,7 @@ async def load(world: World, seconds: float) -> Times:
     return times
 
 
-def slow_node(world: World, number: int) -> None:
+def slow_node(world: SimulatedCluster, number: int) -> None:
     """Makes a node's links and drives ten times slower."""
     name = world.boxes[number].name
     for other in world.names:
@@ -64,7 +64,7 @@ def slow_node(world: World, number: int) -> None:
         drive.slowness = 10.0
 
 
-def slow_drive(world: World, number: int) -> None:
+def slow_drive(world: SimulatedCluster, number: int) -> None:
     world.drive(number, 1).slowness = 10.0
 
 
@@ -87,9 +87,9 @@ def p99_ms(times: list[float]) -> float:
     ],
 )
 def test_slow_node_or_drive_at_most_doubles_p99(
-    fault: Callable[[World], None],
+    fault: Callable[[SimulatedCluster], None],
 ) -> None:
-    async def slowed(world: World) -> Times:
+    async def slowed(world: SimulatedCluster) -> Times:
         fault(world)
         await load(world, KNOWN_AFTER_S)
         shown = world.boxes[HERE].node
@@ -97,7 +97,7 @@ def test_slow_node_or_drive_at_most_doubles_p99(
         assert sum(node.slow for node in ClusterView(shown, shown.facts).cluster().nodes) == 1
         return await load(world, MEASURED_S)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(HERE, "PUT", "/bucket")).status == 200
         for name in ("large", *(f"small{n}" for n in range(10))):

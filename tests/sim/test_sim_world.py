@@ -8,23 +8,23 @@ import pytest
 
 from tests.sim.hash_seeds import printed_under
 from tests.sim.loop import Deadlock, Spinning, run
-from tests.sim.world import World, simulate
+from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
 
-async def put(world: World, number: int, key: str, body: bytes) -> None:
+async def put(world: SimulatedCluster, number: int, key: str, body: bytes) -> None:
     answer = await world.client.request(number, "PUT", f"/bucket/{key}", body=body)
     assert answer.status == 200, answer
 
 
-async def got(world: World, number: int, key: str) -> bytes:
+async def got(world: SimulatedCluster, number: int, key: str) -> bytes:
     answer = await world.client.request(number, "GET", f"/bucket/{key}")
     assert answer.status == 200, answer
     return answer.body
 
 
-async def first_steps(world: World) -> None:
+async def first_steps(world: SimulatedCluster) -> None:
     await world.start()
     assert (await world.client.request(1, "PUT", "/bucket")).status == 200
     large = bytes(range(256)) * 8192
@@ -34,7 +34,7 @@ async def first_steps(world: World) -> None:
     assert await got(world, 3, "small") == b"one"
     await put(world, 4, "small", b"two")
     world.power_on(2)
-    await world.settled(120)
+    await world.wait_healthy(120)
     assert await got(world, 2, "small") == b"two"
     assert await got(world, 2, "large") == large
 
@@ -42,13 +42,13 @@ async def first_steps(world: World) -> None:
 def test_nodes_bootstrap_serve_lose_power_and_return() -> None:
     world = simulate(first_steps, seed=1)
     assert world.anomalies == []
-    assert any("node serving" in line for line in world.story)
+    assert any("node serving" in line for line in world.log)
 
 
 def test_power_off_of_all_nodes_loses_no_acknowledged_write() -> None:
     lost = 0  # writes that the disks lost; random, hence two seeds
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         nonlocal lost
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
@@ -59,7 +59,7 @@ def test_power_off_of_all_nodes_loses_no_acknowledged_write() -> None:
             world.power_off(number)
         for number in world.boxes:
             world.power_on(number)
-        await world.settled(120)
+        await world.wait_healthy(120)
         for number in range(8):
             assert await got(world, 1 + number % 4, f"key{number}") == b"value %d" % number
         lost += sum(drive.disk.lost["lost"] for drive in world.room.drives.values())
@@ -70,7 +70,7 @@ def test_power_off_of_all_nodes_loses_no_acknowledged_write() -> None:
 
 
 def test_a_request_with_a_wrong_signature_is_refused() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         world.client.secret = "wrong"
         answer = await world.client.request(1, "PUT", "/bucket")

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from node.errors import HoldfastError, TargetFailed
-from tests.sim.loop import Life
+from tests.sim.loop import SimProcess
 
 Accept = Callable[[str, Any], Awaitable[None]]
 Beat = Callable[[bytes], bytes]
@@ -36,7 +36,7 @@ class Host:
 
     name: str
     powered: bool = True
-    life: Life | None = None
+    proc: SimProcess | None = None
     accept: Accept | None = None
     beat: Beat | None = None
 
@@ -85,20 +85,20 @@ class Network:
                 count += 1
         return count
 
-    def process_ended(self, life: Life) -> None:
+    def process_ended(self, proc: SimProcess) -> None:
         """Resets the connections of a process that ended on a running machine."""
         for connection in list(self._connections):
-            connection.end_gone(life)
+            connection.end_gone(proc)
 
-    def start(self, life: Life) -> None:
+    def start(self, proc: SimProcess) -> None:
         """Starts the keepalive checks in the simulator's own process."""
-        life.after(_WATCH_S, self._watch, life)
+        proc.after(_WATCH_S, self._watch, proc)
 
-    def _watch(self, life: Life) -> None:
+    def _watch(self, proc: SimProcess) -> None:
         now = asyncio.get_running_loop().time()
         for connection in list(self._connections):
             connection.keep_alive(now)
-        life.after(_WATCH_S, self._watch, life)
+        proc.after(_WATCH_S, self._watch, proc)
 
     def add(self, connection: Connection) -> None:
         self._connections[connection] = None
@@ -110,10 +110,12 @@ class Network:
 class Connection:
     """Implements both ends of `node.runtime.ports.WireConnection`."""
 
-    def __init__(self, network: Network, caller: Life, source: str, target: str, lane: str) -> None:
+    def __init__(
+        self, network: Network, caller: SimProcess, source: str, target: str, lane: str
+    ) -> None:
         self.network, self.caller = network, caller
         self.source, self.target, self.lane = source, target, lane
-        self.callee: Life | None = None  # known when the first message has arrived
+        self.callee: SimProcess | None = None  # known when the first message has arrived
         self.open_ = True
         self.streams: list[tuple[Stream, Stream]] = []
         self._backlog: dict[bool, collections.deque[Callable[[], None]]] = {
@@ -184,10 +186,10 @@ class Connection:
             self._backlog[forward].append(arrive)  # retransmitted until the host responds
             return
         if forward and self.callee is None:
-            if host.life is None or not host.life.alive:
+            if host.proc is None or not host.proc.alive:
                 self._refused("connection refused")
                 return
-            self.callee = host.life
+            self.callee = host.proc
         receiver = self.callee if forward else self.caller
         assert receiver is not None
         if not receiver.alive:
@@ -210,8 +212,8 @@ class Connection:
             if self.callee is not None and self.callee.alive:
                 self.callee.soon(theirs.caller_gone)
 
-    def end_gone(self, life: Life) -> None:
-        if life is self.caller or life is self.callee:
+    def end_gone(self, proc: SimProcess) -> None:
+        if proc is self.caller or proc is self.callee:
             self.break_both("connection reset")
 
     def keep_alive(self, now: float) -> None:
@@ -387,8 +389,8 @@ class Stream:
 class SimWire:
     """Implements `node.runtime.ports.Wire` for one process."""
 
-    def __init__(self, network: Network, life: Life, name: str) -> None:
-        self._network, self._life, self._name = network, life, name
+    def __init__(self, network: Network, proc: SimProcess, name: str) -> None:
+        self._network, self._life, self._name = network, proc, name
 
     def dial(self, peer: str, lane: str) -> Connection:
         return Connection(self._network, self._life, self._name, peer, str(lane))
@@ -397,25 +399,27 @@ class SimWire:
 class SimPeerServer:
     """Implements `node.app.machine.PeerServer`."""
 
-    def __init__(self, network: Network, life: Life, name: str, accept: Accept, beat: Beat) -> None:
+    def __init__(
+        self, network: Network, proc: SimProcess, name: str, accept: Accept, beat: Beat
+    ) -> None:
         self._host = network.hosts[name]
-        self._life, self._accept, self._beat = life, accept, beat
+        self._life, self._accept, self._beat = proc, accept, beat
 
     async def start(self, _host: str, port: int) -> int:
-        self._host.life, self._host.accept, self._host.beat = self._life, self._accept, self._beat
+        self._host.proc, self._host.accept, self._host.beat = self._life, self._accept, self._beat
         return port
 
     async def stop(self, _grace_s: float = 0.0) -> None:
-        if self._host.life is self._life:
-            self._host.life = self._host.accept = self._host.beat = None
+        if self._host.proc is self._life:
+            self._host.proc = self._host.accept = self._host.beat = None
 
 
 @dataclass(eq=False, slots=True)
-class SimPulse:
+class SimHeartbeatSender:
     """Implements `node.runtime.ports.HeartbeatSender`. Heartbeats on a blocked path are lost."""
 
     network: Network
-    life: Life
+    proc: SimProcess
     name: str
     _stopped: bool = False
     _make: Callable[[str], bytes] | None = None
@@ -436,7 +440,7 @@ class SimPulse:
             return
         for peer in peers:
             self.kick(peer)
-        self.life.after(interval_s, self._every, peers, interval_s)
+        self.proc.after(interval_s, self._every, peers, interval_s)
 
     def kick(self, peer: str) -> None:
         if self._make is None or self._stopped:
@@ -446,13 +450,13 @@ class SimPulse:
             return
         sent_at, network = loop.time(), self.network
         network.sent(self.name, peer)
-        if not self.life.alive or not network.passes(self.name, peer):
+        if not self.proc.alive or not network.passes(self.name, peer):
             return
 
         def arrive() -> None:
             host = network.hosts[peer]
-            if host.powered and host.life is not None and host.life.alive:
-                host.life.soon(receive, host)
+            if host.powered and host.proc is not None and host.proc.alive:
+                host.proc.soon(receive, host)
 
         def receive(host: Host) -> None:
             if host.beat is None or loop.time() - sent_at > _BEAT_BOUND_S:
@@ -462,7 +466,7 @@ class SimPulse:
             except HoldfastError:
                 return
             if network.passes(peer, self.name):
-                self.life.after(network.latency_s(peer, self.name), back, answer)
+                self.proc.after(network.latency_s(peer, self.name), back, answer)
 
         def back(answer: bytes) -> None:
             rtt_s = loop.time() - sent_at

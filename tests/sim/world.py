@@ -42,23 +42,23 @@ from node.limits import MIB
 from node.runtime.shutdown import ShutdownRequest
 from tests.fakes.virtual_time import SeededRng
 from tests.sim.client import Client
-from tests.sim.crew import SimLine, SimWorkplace
-from tests.sim.drive import DriveRoom, SimDrive, SimDriveProcess, installed
-from tests.sim.loop import Life, SimLoop, current_life, run
-from tests.sim.wire import Network, SimPeerServer, SimPulse, SimWire
+from tests.sim.drive import SimDrive, SimDriveProcess, SimDrives, installed
+from tests.sim.loop import SimLoop, SimProcess, current_process, run
+from tests.sim.wire import Network, SimHeartbeatSender, SimPeerServer, SimWire
+from tests.sim.workers import SimChannel, SimWorkerEnvironment
 
 T = TypeVar("T")
 
 NOW_S = 1_700_000_000.0
 ROOT, ROOT_SECRET = "simroot", "simulated-root-secret"
 BOOT_S = 1.5  # from power-on to the start of the node's process
-STORY_LINES = 5000
+MAX_LOG_LINES = 5000
 
 
 class SimClock:
     """Implements `node.runtime.ports.Clock`, with shared monotonic time and a wall clock per node."""
 
-    def __init__(self, box: Box) -> None:
+    def __init__(self, box: SimMachine) -> None:
         self._box = box
         self.monotonic: Callable[[], float] = asyncio.get_running_loop().time
 
@@ -85,8 +85,8 @@ class SimCpu:
 class SimWeb:
     """Implements `node.app.machine.WebServer` by registering the application under its port."""
 
-    def __init__(self, box: Box, life: Life, app: Any, port: int) -> None:
-        self._box, self._life, self._app, self._port = box, life, app, port
+    def __init__(self, box: SimMachine, proc: SimProcess, app: Any, port: int) -> None:
+        self._box, self._life, self._app, self._port = box, proc, app, port
 
     async def start(self) -> None:
         self._box.apps.setdefault(self._port, {})[self._life] = self._app
@@ -95,7 +95,7 @@ class SimWeb:
         self._box.apps.get(self._port, {}).pop(self._life, None)
 
 
-class SimEnding(ShutdownRequest):
+class SimShutdownRequest(ShutdownRequest):
     """A shutdown request that calls `begin` the first time it is made."""
 
     def __init__(self, begin: Callable[[], object]) -> None:
@@ -110,14 +110,14 @@ class SimEnding(ShutdownRequest):
 
 
 @dataclass(eq=False)
-class Box:
+class SimMachine:
     """One machine: its drives, its wall clock and its current process."""
 
-    world: World
+    world: SimulatedCluster
     number: int
     name: str
     drives: list[SimDrive]
-    life: Life | None = None
+    proc: SimProcess | None = None
     node: Node | None = None
     powered: bool = False
     wall_offset_s: float = 0.0
@@ -125,12 +125,14 @@ class Box:
     cuts: int = 0
 
     def __post_init__(self) -> None:
-        self.apps: dict[int, dict[Life, Any]] = {}  # by port; each worker has one
-        self.workers: dict[Life, SimLine] = {}  # with the main process's end of each channel
+        self.apps: dict[int, dict[SimProcess, Any]] = {}  # by port; each worker has one
+        self.workers: dict[
+            SimProcess, SimChannel
+        ] = {}  # with the main process's end of each channel
 
-    def served(self, port: int) -> tuple[Life, Any] | None:
+    def served(self, port: int) -> tuple[SimProcess, Any] | None:
         """Returns the process and application that a new connection reaches."""
-        there = [(life, app) for life, app in self.apps.get(port, {}).items() if life.alive]
+        there = [(proc, app) for proc, app in self.apps.get(port, {}).items() if proc.alive]
         if len(there) > 1:
             return self.world.rng.choice(there)
         return there[0] if there else None
@@ -142,10 +144,10 @@ class Box:
     def serving(self) -> bool:
         """Whether the process runs, is not frozen and has started its engine."""
         engine = None if self.node is None else self.node.engine
-        return self.life is not None and self.life.running and engine is not None and engine.started
+        return self.proc is not None and self.proc.running and engine is not None and engine.started
 
 
-class World:
+class SimulatedCluster:
     """The cluster, as created by `simulate`."""
 
     def __init__(
@@ -162,12 +164,12 @@ class World:
         self.rng = random.Random(f"{seed}/world")
         self.names = tuple(f"node{n}:9002" for n in range(1, nodes + 1))
         self.network = Network(self.names, random.Random(f"{seed}/wire"))
-        self.room = DriveRoom(seed)
-        self.room.on_verb = self._drive_op
-        self.room.on_line = lambda line: self.tell("drive", line)
-        self.boxes: dict[int, Box] = {}
+        self.room = SimDrives(seed)
+        self.room.on_drive_op = self._drive_op
+        self.room.on_line = lambda line: self.note("drive", line)
+        self.boxes: dict[int, SimMachine] = {}
         for number, name in enumerate(self.names, 1):
-            box = self.boxes[number] = Box(self, number, name, [])
+            box = self.boxes[number] = SimMachine(self, number, name, [])
             box.drives += [
                 self.room.add(f"/node{number}/disk{d}", box.wall_s) for d in range(1, drives + 1)
             ]
@@ -176,11 +178,11 @@ class World:
             for n, box in self.boxes.items()
             for drive in box.drives
         )
-        self.life = Life("world")
-        self.lives: list[Life] = []
-        self.on_verb: Callable[[int, SimDrive, bytes], None] = lambda number, drive, frame: None
+        self.proc = SimProcess("world")
+        self.processes: list[SimProcess] = []
+        self.on_drive_op: Callable[[int, SimDrive, bytes], None] = lambda number, drive, frame: None
         self.client = Client(self, ROOT, ROOT_SECRET)
-        self.story: deque[str] = deque(maxlen=STORY_LINES)
+        self.log: deque[str] = deque(maxlen=MAX_LOG_LINES)
         self.faults: Counter[str] = Counter()
         self.anomalies: list[str] = []
         self.unlink_after_s = 60.0
@@ -192,19 +194,19 @@ class World:
     def now(self) -> float:
         return asyncio.get_running_loop().time()
 
-    def tell(self, who: str, what: str) -> None:
+    def note(self, who: str, what: str) -> None:
         """Appends a line to the run's log and trace."""
         line = f"{self.now:12.6f} {who:10} {what}"
-        self.story.append(line)
+        self.log.append(line)
         self._trace.update(line.encode())
 
     def true_wall_s(self) -> float:
         """Returns the correct wall clock time."""
         return NOW_S + self.now
 
-    def wrong(self, what: str) -> None:
+    def add_anomaly(self, what: str) -> None:
         self.anomalies.append(what)
-        self.tell("ANOMALY", what)
+        self.note("ANOMALY", what)
 
     @property
     def trace(self) -> str:
@@ -214,13 +216,13 @@ class World:
         counts = f"{loop.steps} {self.network.messages} {loop.time():.9f}"
         return f"{self._trace.hexdigest()} {counts}"
 
-    async def start(self, bound_s: float = 120.0) -> None:
+    async def start(self, timeout_s: float = 120.0) -> None:
         """Powers on all machines, and waits until every node accepts writes."""
-        self.network.start(self.life)
+        self.network.start(self.proc)
         for number in self.boxes:
             self.power_on(number)
-        await self.until(self.all_serving, bound_s)
-        await self.settled(bound_s)
+        await self.until(self.all_serving, timeout_s)
+        await self.wait_healthy(timeout_s)
 
     def power_on(self, number: int) -> None:
         """Powers on a machine. Its process starts about `BOOT_S` later."""
@@ -229,8 +231,8 @@ class World:
         box.powered = True
         self.network.hosts[box.name].powered = True
         self.network.flush()
-        self.tell(box.name, "power on")
-        self.life.after(BOOT_S * self.rng.uniform(0.7, 1.5), self._boot, number, box.cuts)
+        self.note(box.name, "power on")
+        self.proc.after(BOOT_S * self.rng.uniform(0.7, 1.5), self._boot, number, box.cuts)
 
     def power_off(self, number: int) -> None:
         """Cuts the power without notifying peers. May be called from a hook, in the middle of the node's own code."""
@@ -239,23 +241,23 @@ class World:
         box.powered = False
         box.cuts += 1
         host = self.network.hosts[box.name]
-        host.powered, host.life, host.accept, host.beat = False, None, None, None
+        host.powered, host.proc, host.accept, host.beat = False, None, None, None
         self._end(box)
         for drive in box.drives:
             drive.power_off()
         self.faults["power-off"] += 1
-        self.tell(box.name, "power off")
+        self.note(box.name, "power off")
 
     def kill(self, number: int, restart_after_s: float | None = 0.5) -> None:
         """Kills the process and resets its connections. It restarts unless `restart_after_s` is None."""
         box = self.boxes[number]
-        if box.life is None:
+        if box.proc is None:
             return
-        life = box.life
+        proc = box.proc
         host = self.network.hosts[box.name]
-        host.life = host.accept = host.beat = None
+        host.proc = host.accept = host.beat = None
         box.cuts += 1
-        ended = (life, *box.workers)
+        ended = (proc, *box.workers)
         self._end(box)
         for each in ended:
             self.network.process_ended(each)
@@ -263,88 +265,92 @@ class World:
             if drive.process is not None:
                 drive.process.owner_gone()
         self.faults["kill"] += 1
-        self.tell(box.name, "process killed")
+        self.note(box.name, "process killed")
         if restart_after_s is not None:
-            self.life.after(restart_after_s, self._boot, number, box.cuts)
+            self.proc.after(restart_after_s, self._boot, number, box.cuts)
 
     def kill_worker(self, number: int) -> None:
         """Kills a random worker of the node."""
         box = self.boxes[number]
-        alive = [life for life in box.workers if life.alive]
+        alive = [proc for proc in box.workers if proc.alive]
         if alive:
-            life = self.rng.choice(alive)
-            life.end()
-            line = box.workers.pop(life)
-            line.life.after(0.0001, line.drop)
-            self.network.process_ended(life)
+            proc = self.rng.choice(alive)
+            proc.end()
+            line = box.workers.pop(proc)
+            line.proc.after(0.0001, line.drop)
+            self.network.process_ended(proc)
             self.faults["killed worker"] += 1
-            self.tell(life.name, "worker killed")
+            self.note(proc.name, "worker killed")
 
     def freeze(self, number: int) -> None:
         """Freezes the node's processes, but not its drive processes."""
         box = self.boxes[number]
-        if box.life is not None and box.life.running:
-            for life in (box.life, *box.workers):
-                life.freeze()
+        if box.proc is not None and box.proc.running:
+            for proc in (box.proc, *box.workers):
+                proc.freeze()
             self.faults["freeze"] += 1
-            self.tell(box.name, "frozen")
+            self.note(box.name, "frozen")
 
     def thaw(self, number: int) -> None:
         box = self.boxes[number]
-        if box.life is not None and box.life.frozen and box.life.alive:
-            for life in (box.life, *box.workers):
-                life.thaw()
-            self.tell(box.name, "thawed")
+        if box.proc is not None and box.proc.frozen and box.proc.alive:
+            for proc in (box.proc, *box.workers):
+                proc.thaw()
+            self.note(box.name, "thawed")
 
-    def _end(self, box: Box) -> None:
-        if box.life is not None:
-            box.life.end()
-        for life in box.workers:
-            life.end()
+    def _end(self, box: SimMachine) -> None:
+        if box.proc is not None:
+            box.proc.end()
+        for proc in box.workers:
+            proc.end()
         box.workers.clear()
-        box.life = box.node = None
+        box.proc = box.node = None
         box.apps.clear()
 
     def _boot(self, number: int, cuts: int) -> None:
         box = self.boxes[number]
-        if not box.powered or box.life is not None or box.cuts != cuts:
+        if not box.powered or box.proc is not None or box.cuts != cuts:
             return
-        life = box.life = Life(box.name)
-        self.lives.append(life)
-        self.tell(box.name, "process starts")
-        life.spawn(self._serve(box, life), "main")
+        proc = box.proc = SimProcess(box.name)
+        self.processes.append(proc)
+        self.note(box.name, "process starts")
+        proc.spawn(self._serve(box, proc), "main")
 
-    async def _serve(self, box: Box, life: Life) -> None:
+    async def _serve(self, box: SimMachine, proc: SimProcess) -> None:
         above = 0
         while True:
             made = box.node = Node(
                 self.settings(box),
-                self.machine(box, life),
+                self.machine(box, proc),
                 above=above,
-                ending=self._ending(box, life),
-                environment=partial(SimWorkplace, self, box, life) if self.workers > 1 else None,
+                ending=self._ending(box, proc),
+                environment=partial(SimWorkerEnvironment, self, box, proc)
+                if self.workers > 1
+                else None,
             )
             await made.start()
             try:
                 await made.until_failed()
             except Superseded as error:  # as node.app.process.run does
                 above = error.current
-                self.tell(box.name, "starts again under a later incarnation")
+                self.note(box.name, "starts again under a later incarnation")
                 await made.stop()
             except Exception as error:
-                self.wrong(f"{box.name}: the node cannot run: {type(error).__name__}: {error}")
+                self.add_anomaly(
+                    f"{box.name}: the node cannot run: {type(error).__name__}: {error}"
+                )
                 return
 
-    def _ending(self, box: Box, life: Life) -> ShutdownRequest:
+    def _ending(self, box: SimMachine, proc: SimProcess) -> ShutdownRequest:
         async def end() -> None:
             assert box.node is not None
             await box.node.stop()
-            self.life.soon(self.kill, box.number, 0.5 if ending.restart else None)
+            self.proc.soon(self.kill, box.number, 0.5 if ending.restart else None)
 
-        ending = SimEnding(lambda: life.spawn(end()))
+        ending = SimShutdownRequest(lambda: proc.spawn(end()))
         return ending
 
-    def settings(self, box: Box) -> Settings:
+    def settings(self, box: SimMachine) -> Settings:
         return Settings(
             volumes=self.volumes,
             node=box.name,
@@ -355,7 +361,7 @@ class World:
             workers=self.workers,
         )
 
-    def machine(self, box: Box, life: Life) -> Machine:
+    def machine(self, box: SimMachine, proc: SimProcess) -> Machine:
         box.starts += 1
         by_path = {drive.path: drive for drive in box.drives}
         keep_s = self.unlink_after_s
@@ -363,20 +369,20 @@ class World:
             clock=SimClock(box),
             rng=SeededRng(f"{self.seed}/{box.name}/{box.starts}"),
             cpu=SimCpu(),
-            wire=SimWire(self.network, life, box.name),
-            heartbeats=SimPulse(self.network, life, box.name),
+            wire=SimWire(self.network, proc, box.name),
+            heartbeats=SimHeartbeatSender(self.network, proc, box.name),
             drive=lambda path, arena, _settings: SimDriveProcess(
-                by_path[path], arena, life, unlink_after_s=keep_s
+                by_path[path], arena, proc, unlink_after_s=keep_s
             ),
             peer_server=lambda accept, beat: SimPeerServer(
-                self.network, life, box.name, accept, beat
+                self.network, proc, box.name, accept, beat
             ),
-            web_server=lambda app, _host, port: SimWeb(box, life, app, port),
+            web_server=lambda app, _host, port: SimWeb(box, proc, app, port),
             may_be_taken=lambda _path: True,
         )
 
     def _drive_op(self, drive: SimDrive, frame: bytes) -> None:
-        self.on_verb(int(drive.path.split("/")[1].removeprefix("node")), drive, frame)
+        self.on_drive_op(int(drive.path.split("/")[1].removeprefix("node")), drive, frame)
 
     def drive(self, number: int, disk: int) -> SimDrive:
         return self.boxes[number].drives[disk - 1]
@@ -391,24 +397,24 @@ class World:
 
     async def on(self, number: int, work: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine in the node's process."""
-        life = self.boxes[number].life
-        assert life is not None
-        return await life.spawn(work)
+        proc = self.boxes[number].proc
+        assert proc is not None
+        return await proc.spawn(work)
 
-    async def until(self, condition: Callable[[], bool], bound_s: float) -> None:
+    async def until(self, condition: Callable[[], bool], timeout_s: float) -> None:
         """Waits for a condition, or raises `TimeoutError`."""
-        async with asyncio.timeout(bound_s):
+        async with asyncio.timeout(timeout_s):
             while not condition():  # noqa: ASYNC110 - of virtual time
                 await asyncio.sleep(0.1)
 
-    async def settled(self, bound_s: float) -> None:
+    async def wait_healthy(self, timeout_s: float) -> None:
         """Waits until the cluster is healthy, or raises `TimeoutError` with the remaining problems."""
         try:
-            await self.until(lambda: not self.unrest(), bound_s)
+            await self.until(lambda: not self.problems(), timeout_s)
         except TimeoutError:
-            raise TimeoutError("; ".join(self.unrest()[:12])) from None
+            raise TimeoutError("; ".join(self.problems()[:12])) from None
 
-    def unrest(self) -> list[str]:
+    def problems(self) -> list[str]:
         """Describes what is unhealthy: nodes, circuit breakers, drives and queues."""
         found: list[str] = []
         for box in self.boxes.values():
@@ -452,23 +458,23 @@ class World:
         for box in self.boxes.values():
             for drive in box.drives:
                 if drive.process is not None:
-                    drive.process.life.end()
-        lives = [life for life in self.lives if life.tasks]
-        for life in lives:
-            life.end()
-        for life in lives:
-            life.running = True
-            for task in list(life.tasks):
+                    drive.process.proc.end()
+        processes = [proc for proc in self.processes if proc.tasks]
+        for proc in processes:
+            proc.end()
+        for proc in processes:
+            proc.running = True
+            for task in list(proc.tasks):
                 task.cancel()
         for _ in range(50):
             await asyncio.sleep(0)
-            left = [task for life in lives for task in list(life.tasks)]
+            left = [task for proc in processes for task in list(proc.tasks)]
             if not left:
                 break
             for task in left:
                 task.cancel()
-        for life in lives:
-            life.running = False
+        for proc in processes:
+            proc.running = False
 
 
 @contextlib.contextmanager
@@ -485,20 +491,20 @@ def _cheap(console: bool) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _logged(world: World) -> Iterator[None]:
+def _logged(world: SimulatedCluster) -> Iterator[None]:
     """Redirects the nodes' log events to the run's log. Errors become anomalies."""
 
     def capture(_logger: Any, method: str, event: Any) -> Any:
-        life = current_life()
-        who = life.name if life is not None else "?"
+        proc = current_process()
+        who = proc.name if proc is not None else "?"
         name = event.pop("event", "")
         failure = event.pop("exc_info", None)
         shown = {key: value for key, value in event.items() if key != "request_id"}
         text = f"{name} {shown}" if shown else str(name)
         if method in ("error", "critical", "exception"):
-            world.wrong(f"{who}: {text} {failure!r}")
+            world.add_anomaly(f"{who}: {text} {failure!r}")
         else:
-            world.tell(who, text)
+            world.note(who, text)
         raise structlog.DropEvent
 
     before = structlog.get_config()
@@ -515,7 +521,7 @@ def _logged(world: World) -> Iterator[None]:
 
 
 def simulate(
-    scenario: Callable[[World], Awaitable[None]],
+    scenario: Callable[[SimulatedCluster], Awaitable[None]],
     *,
     seed: int,
     nodes: int = 4,
@@ -523,15 +529,15 @@ def simulate(
     sites: Sequence[str] = (),
     console: bool = False,
     workers: int = 1,
-) -> World:
+) -> SimulatedCluster:
     """Runs the scenario on a new cluster and returns the cluster. Unhandled exceptions become anomalies.
 
     `sites` names each node's site, if any. `workers` is the number of worker processes per node.
     """
-    made: list[World] = []
+    made: list[SimulatedCluster] = []
 
     async def main() -> str:
-        world = World(seed, nodes=nodes, drives=drives, sites=sites, workers=workers)
+        world = SimulatedCluster(seed, nodes=nodes, drives=drives, sites=sites, workers=workers)
         made.append(world)
         with installed(world.room), _logged(world), _cheap(console):
             try:
@@ -549,7 +555,7 @@ def simulate(
             warnings.simplefilter("ignore", RuntimeWarning)
             trace, loop = run(main())
     except Exception as error:
-        for line in list(made[0].story)[-60:] if made else ():
+        for line in list(made[0].log)[-60:] if made else ():
             error.add_note(line)
         raise
     finally:

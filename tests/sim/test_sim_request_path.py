@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim.world import World, simulate
+from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
@@ -28,14 +28,14 @@ def test_small_request_path_stays_short(method, most):
         if event == "call" and frame.f_code.co_filename.startswith(PRODUCT):
             entered[frame.f_code] += 1
 
-    async def requests(world: World, method: str, prefix: str) -> None:
+    async def requests(world: SimulatedCluster, method: str, prefix: str) -> None:
         body = bytes(4096) if method == "PUT" else b""
         for number in range(REQUESTS):
             answer = await world.client.request(1, method, f"/bucket/{prefix}{number}", body=body)
             assert answer.status == 200
         await asyncio.sleep(0.1)  # commit notifications
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
         await requests(world, "PUT", "old")

@@ -7,16 +7,16 @@ import asyncio
 import pytest
 
 from node.limits import BOOTSTRAP_REPORT_S, WATERMARK_INTERVAL_S
+from tests.sim.monitors import collect_tombstones
 from tests.sim.test_sim_world import got, put
-from tests.sim.watch import collect_tombstones
-from tests.sim.world import World, simulate
+from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
 LARGE = bytes(range(256)) * 8192
 
 
-async def keys(world: World, number: int) -> list[str]:
+async def keys(world: SimulatedCluster, number: int) -> list[str]:
     answer = await world.client.request(number, "GET", "/bucket", query=[("list-type", "2")])
     assert answer.status == 200, answer
     return [part.split(b"<")[0].decode() for part in answer.body.split(b"<Key>")[1:]]
@@ -25,14 +25,14 @@ async def keys(world: World, number: int) -> list[str]:
 @pytest.mark.parametrize("drives", [1, 4, 8])
 @pytest.mark.parametrize("collected", [False, True])
 def test_rolled_back_drives_resurrect_nothing(drives: int, collected: bool) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
         await put(world, 1, "kept", LARGE)
         for number in range(6):
             await put(world, 1, f"deleted{number}", b"old")
             await put(world, 1, f"replaced{number}", b"old")
-        await world.settled(60)
+        await world.wait_healthy(60)
         chosen = (world.boxes[2].drives + world.boxes[3].drives)[:drives]
         images = [drive.image() for drive in chosen]
         for number in range(6):
@@ -40,7 +40,7 @@ def test_rolled_back_drives_resurrect_nothing(drives: int, collected: bool) -> N
                 await world.client.request(3, "DELETE", f"/bucket/deleted{number}")
             ).status == 204
             await put(world, 3, f"replaced{number}", b"new")
-        await world.settled(60)
+        await world.wait_healthy(60)
         if collected:
             collecting = asyncio.ensure_future(collect_tombstones(world))
             await asyncio.sleep(2.0)
@@ -51,7 +51,7 @@ def test_rolled_back_drives_resurrect_nothing(drives: int, collected: bool) -> N
         for number in gone:
             world.power_off(number)
         for drive, image in zip(chosen, images, strict=True):
-            drive.put_back(image)
+            drive.roll_back(image)
         for number in gone:
             world.power_on(number)
         left = ["kept", *(f"replaced{number}" for number in range(6))]
@@ -60,7 +60,7 @@ def test_rolled_back_drives_resurrect_nothing(drives: int, collected: bool) -> N
             for number in (1, 4):
                 assert await keys(world, number) == left
                 assert await got(world, number, "replaced5") == b"new"
-        await world.settled(240)
+        await world.wait_healthy(240)
         census = await world.on(1, world.engine(1).census.take(deadline=world.now + 60))
         assert census.whole and census.objects >= len(left)
         world.power_off(3)
@@ -71,19 +71,19 @@ def test_rolled_back_drives_resurrect_nothing(drives: int, collected: bool) -> N
 
     world = simulate(scenario, seed=11 + drives)
     assert world.anomalies == []
-    assert sum("lost acknowledged writes; rebuilding" in line for line in world.story) == drives
+    assert sum("lost acknowledged writes; rebuilding" in line for line in world.log) == drives
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_half_of_the_drives_roll_back_during_writes(seed: int) -> None:
     """Earlier acknowledged writes survive, and the cluster accepts writes again."""
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
         for number in range(6):
             await put(world, 1, f"key{number}", b"first")
-        await world.settled(60)
+        await world.wait_healthy(60)
         chosen = world.boxes[2].drives + world.boxes[3].drives
         images = [drive.image() for drive in chosen]
 
@@ -97,11 +97,11 @@ def test_half_of_the_drives_roll_back_during_writes(seed: int) -> None:
         for number in (2, 3):
             world.power_off(number)
         for drive, image in zip(chosen, images, strict=True):
-            drive.put_back(image)
+            drive.roll_back(image)
         for number in (2, 3):
             world.power_on(number)
         await asyncio.gather(*writing)
-        await world.settled(240)
+        await world.wait_healthy(240)
         for number in range(3, 6):
             assert await got(world, 2, f"key{number}") == b"first"
         for number in range(6):
@@ -111,12 +111,12 @@ def test_half_of_the_drives_roll_back_during_writes(seed: int) -> None:
     assert simulate(scenario, seed=seed).anomalies == []
 
 
-async def forget_while_too_few_know(world: World) -> None:
+async def forget_while_too_few_know(world: SimulatedCluster) -> None:
     """Restarts nodes 2 and 3 with rolled-back drives while node 4 is off, and waits for several drive checks."""
     await world.start()
     assert (await world.client.request(1, "PUT", "/bucket")).status == 200
     await put(world, 1, "kept", b"kept")
-    await world.settled(60)
+    await world.wait_healthy(60)
     chosen = world.boxes[2].drives + world.boxes[3].drives
     images = [drive.image() for drive in chosen]
     await put(world, 1, "later", b"later")
@@ -124,18 +124,18 @@ async def forget_while_too_few_know(world: World) -> None:
     for number in (2, 3, 4):
         world.power_off(number)
     for drive, image in zip(chosen, images, strict=True):
-        drive.put_back(image)
+        drive.roll_back(image)
     for number in (2, 3):
         world.power_on(number)
     await asyncio.sleep(3 * BOOTSTRAP_REPORT_S)
 
 
 def test_rolled_back_drives_are_rebuilt_once_enough_others_return() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await forget_while_too_few_know(world)
-        assert not any("lost acknowledged writes; rebuilding" in line for line in world.story)
+        assert not any("lost acknowledged writes; rebuilding" in line for line in world.log)
         world.power_on(4)
-        await world.settled(60)
+        await world.wait_healthy(60)
         world.power_off(1)
         world.power_off(4)
         assert await got(world, 2, "later") == b"later"
@@ -144,7 +144,7 @@ def test_rolled_back_drives_are_rebuilt_once_enough_others_return() -> None:
 
 
 def test_rolled_back_drives_serve_when_the_operator_accepts_them() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await forget_while_too_few_know(world)
         node = world.boxes[2].node
         for path in node.settings.local_paths:

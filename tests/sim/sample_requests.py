@@ -52,13 +52,13 @@ _FIELDS: dict[str, Any] = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ask:
+class SampleRequest:
     """A request and its timeout. With `streams`, the response may break off after it has started."""
 
     name: str
     method: str
     path: str
-    bound_s: float
+    timeout_s: float
     port: int = S3_PORT
     query: tuple[tuple[str, str], ...] = ()
     headers: Mapping[str, str] = field(default_factory=dict)
@@ -66,7 +66,7 @@ class Ask:
     streams: bool = False
 
 
-def s3_asks(upload_id: str, etag: str) -> Iterator[Ask]:
+def s3_requests(upload_id: str, etag: str) -> Iterator[SampleRequest]:
     """Yields every implemented operation, with both a small and a large body where it transfers one."""
     for row in IMPLEMENTED:
         yield _s3_ask(row, upload_id, etag, large=False)
@@ -74,32 +74,34 @@ def s3_asks(upload_id: str, etag: str) -> Iterator[Ask]:
             yield _s3_ask(row, upload_id, etag, large=True)
 
 
-def _s3_ask(row: Operation, upload_id: str, etag: str, *, large: bool) -> Ask:
+def _s3_ask(row: Operation, upload_id: str, etag: str, *, large: bool) -> SampleRequest:
     values = {**_QUERY, "uploadId": upload_id}
     pairs = (item.partition("=") for item in row.query)
     path = _OTHER_PATHS.get(row.name, _PATHS[row.level])
     body = _DOCUMENTS.get(row.name, "").format(etag=etag).encode()
-    bound_s = S3_OPERATIONS[row.policy]
+    timeout_s = S3_OPERATIONS[row.policy]
     if row.body is BodyKind.PAYLOAD:
         body = bytes(LARGE_BYTES if large else 1000)
-        bound_s = min(bound_s, limits.TRANSFER_BASE_S + len(body) / limits.MIN_CLIENT_BYTES_PER_S)
+        timeout_s = min(
+            timeout_s, limits.TRANSFER_BASE_S + len(body) / limits.MIN_CLIENT_BYTES_PER_S
+        )
     elif row.body is BodyKind.STREAM:
         path = "/bucket/large" if large else path
-        bound_s = limits.OPEN_TIMEOUT_S
+        timeout_s = limits.OPEN_TIMEOUT_S
     source = "/bucket/large" if large else "/bucket/small"
-    return Ask(
+    return SampleRequest(
         name=f"{row.name}{' large' if large else ''}",
         method=row.method,
         path=path,
         query=tuple((key, value or values.get(key, "")) for key, _, value in pairs),
         headers={**dict.fromkeys(row.headers, source), **_HEADERS.get(row.name, {})},
         body=body,
-        bound_s=bound_s,
+        timeout_s=timeout_s,
         streams=row.body is BodyKind.STREAM,
     )
 
 
-def console_asks(app: Any) -> Iterator[Ask]:
+def console_requests(app: Any) -> Iterator[SampleRequest]:
     """Yields every console route, including pages and static files."""
     for route in _routes(app):
         for method in sorted(route.methods - {"HEAD"}):
@@ -108,7 +110,7 @@ def console_asks(app: Any) -> Iterator[Ask]:
                 path = path.replace(f"{{{parameter.name}}}", str(_value(parameter.name)))
             document = _document(route) if method != "GET" else None
             headers = {} if document is None else {"content-type": "application/json"}
-            yield Ask(
+            yield SampleRequest(
                 name=f"{method} {route.path}",
                 method=method,
                 path=path,
@@ -120,7 +122,7 @@ def console_asks(app: Any) -> Iterator[Ask]:
                 ),
                 headers=headers,
                 body=b"" if document is None else json.dumps(document).encode(),
-                bound_s=min(ADMIN[policy_name(method, path)].total_s, limits.TRANSFER_BASE_S),
+                timeout_s=min(ADMIN[policy_name(method, path)].total_s, limits.TRANSFER_BASE_S),
                 streams=policy_name(method, path) == "transfer",
             )
 

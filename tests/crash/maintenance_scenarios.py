@@ -13,42 +13,42 @@ from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
 from node.repair.pending import rank_of
 from node.storage_engine.catalog import rows
-from tests.crash.story import (
+from tests.crash.scenario import (
     KEY,
     LARGE_NEW,
     LARGE_OLD,
     SMALL_NEW,
     SMALL_OLD,
+    Scenario,
     Step,
-    Story,
-    object_seen,
+    observe_object,
     there,
 )
-from tests.crash.world import COORDINATOR, OTHER, CrashWorld, settled
+from tests.crash.world import COORDINATOR, OTHER, CrashCluster, retrying
 
 
-async def _users(world: CrashWorld) -> None:
+async def _users(world: CrashCluster) -> None:
     await world.on(
         1, lambda o, d: world.node(1).engine.identity.changes.create_user("first", deadline=d)
     )
 
 
-async def _create_user(world: CrashWorld) -> None:
+async def _create_user(world: CrashCluster) -> None:
     identity = world.node(COORDINATOR).engine.identity
     await world.on(COORDINATOR, lambda o, d: identity.changes.create_user("second", deadline=d))
 
 
-async def _users_seen(world: CrashWorld, at: int) -> Hashable:
+async def _users_seen(world: CrashCluster, at: int) -> Hashable:
     async def users() -> Hashable:
         identity = world.node(at).engine.identity
         directory = await world.on(at, lambda o, d: identity.directory(deadline=d))
         return tuple(sorted(user.name for user in directory.users))
 
-    seen: Hashable = await settled(users)
+    seen: Hashable = await retrying(users)
     return seen
 
 
-def _key_repaired_by(world: CrashWorld, number: int) -> str:
+def _key_repaired_by(world: CrashCluster, number: int) -> str:
     """Returns a key for which this node is the first repairer."""
     for count in range(1000):
         key = f"key{count}"
@@ -58,7 +58,7 @@ def _key_repaired_by(world: CrashWorld, number: int) -> str:
     raise AssertionError("no such key")
 
 
-async def _lose_a_shard(world: CrashWorld) -> None:
+async def _lose_a_shard(world: CrashCluster) -> None:
     """Deletes a shard file of the other node and queues its repair."""
     await world.bucket()
     key = world.notes["key"] = _key_repaired_by(world, COORDINATOR)
@@ -87,19 +87,19 @@ async def _lose_a_shard(world: CrashWorld) -> None:
     )
 
 
-async def _repair(world: CrashWorld) -> None:
+async def _repair(world: CrashCluster) -> None:
     node = world.node(COORDINATOR)
     await world.on(COORDINATOR, lambda o, d: node.engine.repairs.round())
 
 
-async def _repaired_seen(world: CrashWorld, at: int) -> Hashable:
-    return await object_seen(world, at, world.notes["key"])
+async def _repaired_seen(world: CrashCluster, at: int) -> Hashable:
+    return await observe_object(world, at, world.notes["key"])
 
 
 def _half_written(data: bytes, reached: int, nodes: tuple[int, ...]) -> Step:
     """Returns a step that leaves an in-doubt write on `reached` drives of these nodes."""
 
-    async def prepare(world: CrashWorld) -> None:
+    async def prepare(world: CrashCluster) -> None:
         await there(SMALL_OLD)(world)
         await asyncio.sleep(5)
         disks = [disk for disks in world.disks.values() for disk in disks]
@@ -122,13 +122,13 @@ def _half_written(data: bytes, reached: int, nodes: tuple[int, ...]) -> Step:
     return prepare
 
 
-async def _read(world: CrashWorld) -> str:
+async def _read(world: CrashCluster) -> str:
     """Returns the name of the state that a read sees, which must then persist."""
-    seen = await settled(lambda: world.get(KEY, at=COORDINATOR))
+    seen = await retrying(lambda: world.get(KEY, at=COORDINATOR))
     return "old" if seen == SMALL_OLD else "new"
 
 
-async def _resolve(world: CrashWorld) -> str:
+async def _resolve(world: CrashCluster) -> str:
     """Runs the coordinator's resolver job until its drives have no in-doubt writes."""
     node = world.node(COORDINATOR)
     for _ in range(30):
@@ -142,7 +142,7 @@ async def _resolve(world: CrashWorld) -> str:
 REBUILT_KEYS = {"large": LARGE_OLD, "small": SMALL_OLD}
 
 
-async def _replace_a_drive(world: CrashWorld) -> None:
+async def _replace_a_drive(world: CrashCluster) -> None:
     await world.bucket()
     for key, data in REBUILT_KEYS.items():
         await world.put(key, data, at=4)
@@ -154,7 +154,7 @@ async def _replace_a_drive(world: CrashWorld) -> None:
     await world.replace(COORDINATOR, 1)
 
 
-async def _rebuild(world: CrashWorld) -> None:
+async def _rebuild(world: CrashCluster) -> None:
     node = world.node(COORDINATOR)
     for _ in range(15):  # a failed run is retried
         await world.on(COORDINATOR, lambda o, d: node.engine.rebuilder.run_once())
@@ -164,15 +164,15 @@ async def _rebuild(world: CrashWorld) -> None:
     raise AssertionError(f"the drive is not rebuilt: {node.engine.rebuilder.walks}")
 
 
-async def _rebuilt_seen(world: CrashWorld, at: int) -> Hashable:
-    seen = [await object_seen(world, at, key) for key in (*REBUILT_KEYS, "gone")]
+async def _rebuilt_seen(world: CrashCluster, at: int) -> Hashable:
+    seen = [await observe_object(world, at, key) for key in (*REBUILT_KEYS, "gone")]
     return tuple(seen)
 
 
 _REBUILT = (*REBUILT_KEYS.values(), None)
 
 
-async def _delete_and_wait(world: CrashWorld) -> None:
+async def _delete_and_wait(world: CrashCluster) -> None:
     """Prepares a tombstone that the coordinator has found on every drive and may now collect."""
     await world.bucket()
     key = world.notes["key"] = _key_repaired_by(world, COORDINATOR)
@@ -183,12 +183,12 @@ async def _delete_and_wait(world: CrashWorld) -> None:
     await asyncio.sleep(COLLECT_GRACE_S + 1.0)
 
 
-async def _collect(world: CrashWorld, at: int = COORDINATOR) -> None:
+async def _collect(world: CrashCluster, at: int = COORDINATOR) -> None:
     with contextlib.suppress(Unavailable):  # the job's next run resumes
         await world.on(at, lambda o, d: world.node(at).engine.collector.run_once())
 
 
-async def _collected(world: CrashWorld) -> None:
+async def _collected(world: CrashCluster) -> None:
     """Checks that the tombstone finally leaves every drive and that the key can be written again."""
     row = rows.REGISTER + records.catalog_key("bucket", world.notes["key"])
 
@@ -200,64 +200,64 @@ async def _collected(world: CrashWorld) -> None:
     for _ in range(10):  # each run scans one drive of its node
         if not held():
             break
-        for number in world.lit():
+        for number in world.online():
             await _collect(world, number)
         await asyncio.sleep(COLLECT_GRACE_S + 1.0)
     assert not held(), "the tombstone stays"
     await world.put(world.notes["key"], SMALL_NEW, at=OTHER)
-    assert await object_seen(world, 3, world.notes["key"]) == SMALL_NEW
+    assert await observe_object(world, 3, world.notes["key"]) == SMALL_NEW
 
 
-UPKEEP_STORIES = [
-    Story(
+MAINTENANCE_SCENARIOS = [
+    Scenario(
         name="identity",
         prepare=_users,
         act=_create_user,
-        look=_users_seen,
+        observe=_users_seen,
         states={"old": ("first",), "new": ("first", "second")},
         options={"with_identity": True},
     ),
-    Story(
+    Scenario(
         name="repair",
         prepare=_lose_a_shard,
         act=_repair,
-        look=_repaired_seen,
+        observe=_repaired_seen,
         states={"old": LARGE_OLD, "new": LARGE_OLD},
     ),
-    Story(
+    Scenario(
         name="resolve-forward",
         prepare=_half_written(LARGE_NEW, 8, (OTHER, 4)),
         act=_read,
-        look=object_seen,
+        observe=observe_object,
         states={"old": SMALL_OLD, "new": LARGE_NEW},
     ),
-    Story(
+    Scenario(
         name="resolve-back",
         prepare=_half_written(SMALL_NEW, 3, (OTHER,)),
         act=_read,
-        look=object_seen,
+        observe=observe_object,
         states={"old": SMALL_OLD, "new": SMALL_NEW},
     ),
-    Story(
+    Scenario(
         name="resolve-by-job",
         prepare=_half_written(LARGE_NEW, 8, (COORDINATOR, 4)),
         act=_resolve,
-        look=object_seen,
+        observe=observe_object,
         states={"old": SMALL_OLD, "new": LARGE_NEW},
     ),
-    Story(
+    Scenario(
         name="collect",
         prepare=_delete_and_wait,
         act=_collect,
-        look=_repaired_seen,
+        observe=_repaired_seen,
         states={"old": None, "new": None},
         last=_collected,
     ),
-    Story(
+    Scenario(
         name="rebuild",
         prepare=_replace_a_drive,
         act=_rebuild,
-        look=_rebuilt_seen,
+        observe=_rebuilt_seen,
         states={"old": _REBUILT, "new": _REBUILT},
     ),
 ]

@@ -6,15 +6,15 @@ from collections.abc import Sequence
 
 from node.errors import HoldfastError
 from node.model.objects import Deletion
-from tests.crash.story import KEY, LARGE_OLD, SMALL_OLD, Step, Story, object_seen, there
-from tests.crash.version_stories import versions, versions_seen
-from tests.crash.world import COORDINATOR, CrashWorld
+from tests.crash.scenario import KEY, LARGE_OLD, SMALL_OLD, Scenario, Step, observe_object, there
+from tests.crash.version_scenarios import observe_versions, versions
+from tests.crash.world import COORDINATOR, CrashCluster
 
 _OTHERS = ("a", "z")  # sorted before and after the observed key
 
 
 def _with_others(prepare: Step) -> Step:
-    async def act(world: CrashWorld) -> None:
+    async def act(world: CrashCluster) -> None:
         await prepare(world)
         for key in _OTHERS:
             await world.put(key, SMALL_OLD, at=4)
@@ -22,7 +22,7 @@ def _with_others(prepare: Step) -> Step:
     return act
 
 
-async def _delete_all(world: CrashWorld, deletions: Sequence[Deletion]) -> None:
+async def _delete_all(world: CrashCluster, deletions: Sequence[Deletion]) -> None:
     """Deletes the keys, and raises the error of `KEY` if there is one."""
     outcomes = await world.on(
         COORDINATOR, lambda o, d: o.delete_all("bucket", deletions, deadline=d)
@@ -32,57 +32,57 @@ async def _delete_all(world: CrashWorld, deletions: Sequence[Deletion]) -> None:
             raise outcome
 
 
-async def _by_name(world: CrashWorld) -> None:
+async def _by_name(world: CrashCluster) -> None:
     await _delete_all(world, [Deletion(key=key) for key in ("a", KEY, "not there", "z")])
 
 
-async def _by_id(world: CrashWorld) -> None:
+async def _by_id(world: CrashCluster) -> None:
     page = await world.on(COORDINATOR, lambda o, d: o.list_versions("bucket", deadline=d))
     newest = world.notes["version"]
     wanted = [v for v in page.versions if v.key != KEY or v.version_id != newest]
     await _delete_all(world, [Deletion(key=v.key, version=v.version_id) for v in wanted])
 
 
-async def _newest(world: CrashWorld) -> None:
+async def _newest(world: CrashCluster) -> None:
     """Deletes the newest version, so that an older one becomes current."""
     wanted = [Deletion(key="not there"), Deletion(key=KEY, version=world.notes["version"])]
     await _delete_all(world, wanted)
 
 
-BULK_STORIES = [
-    Story(
+BULK_SCENARIOS = [
+    Scenario(
         name="delete-many",
         prepare=_with_others(there(SMALL_OLD)),
         act=_by_name,
-        look=object_seen,
+        observe=observe_object,
         states={"old": SMALL_OLD, "new": None},
     ),
-    Story(
+    Scenario(
         name="delete-many-large",
         prepare=_with_others(there(LARGE_OLD)),
         act=_by_name,
-        look=object_seen,
+        observe=observe_object,
         states={"old": LARGE_OLD, "new": None},
     ),
-    Story(
+    Scenario(
         name="delete-many-versioned",
         prepare=_with_others(versions(SMALL_OLD)),
         act=_by_name,
-        look=versions_seen,
+        observe=observe_versions,
         states={"old": (SMALL_OLD, SMALL_OLD), "new": (None, None, SMALL_OLD)},
     ),
-    Story(
+    Scenario(
         name="delete-many-versions",
         prepare=_with_others(versions(SMALL_OLD, LARGE_OLD)),
         act=_by_id,
-        look=versions_seen,
+        observe=observe_versions,
         states={"old": (LARGE_OLD, LARGE_OLD, SMALL_OLD), "new": (LARGE_OLD, LARGE_OLD)},
     ),
-    Story(
+    Scenario(
         name="delete-many-current",
         prepare=_with_others(versions(SMALL_OLD, LARGE_OLD)),
         act=_newest,
-        look=versions_seen,
+        observe=observe_versions,
         states={"old": (LARGE_OLD, LARGE_OLD, SMALL_OLD), "new": (SMALL_OLD, SMALL_OLD)},
     ),
 ]

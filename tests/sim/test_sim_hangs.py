@@ -20,12 +20,18 @@ import pytest
 
 from node.guard.policy import JOBS
 from node.limits import DRAIN_S, LOCK_LEASE_S
-from tests.sim.asks import CONSOLE_PORT, LARGE_BYTES, Ask, console_asks, s3_asks
 from tests.sim.branch import branch
-from tests.sim.client import Answer
-from tests.sim.held import held
-from tests.sim.silence import Call, Ports, Silence, ports
-from tests.sim.world import World, simulate
+from tests.sim.client import Response
+from tests.sim.hangs import Call, CallInterceptor, Hang, intercept_calls
+from tests.sim.resources import held
+from tests.sim.sample_requests import (
+    CONSOLE_PORT,
+    LARGE_BYTES,
+    SampleRequest,
+    console_requests,
+    s3_requests,
+)
+from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]  # many short runs
 
@@ -47,7 +53,7 @@ class Verdict:
 class Stage:
     """An idle cluster with some data, on which one request at a time is run."""
 
-    def __init__(self, world: World, found: Ports) -> None:
+    def __init__(self, world: SimulatedCluster, found: CallInterceptor) -> None:
         self.world, self.ports = world, found
         self.rest: Counter[str] = Counter()
         self.upload_id = self.etag = ""
@@ -56,7 +62,7 @@ class Stage:
         world = self.world
         await world.start()
         await self._fill()
-        await world.settled(60)
+        await world.wait_healthy(60)
         for number in world.boxes:
             await self.calm(number)
         await asyncio.sleep(RELEASED_S)
@@ -87,10 +93,10 @@ class Stage:
         for task in running.tasks:
             task.cancel()
 
-    async def _request(self, method: str, path: str, **options: Any) -> Answer:
+    async def _request(self, method: str, path: str, **options: Any) -> Response:
         return await self.world.client.request(HERE, method, path, **options)
 
-    async def ask(self, ask: Ask) -> tuple[Answer, float]:
+    async def ask(self, ask: SampleRequest) -> tuple[Response, float]:
         began = self.world.now
         answer = await self._request(
             ask.method,
@@ -99,7 +105,7 @@ class Stage:
             headers=ask.headers,
             body=ask.body,
             port=ask.port,
-            timeout_s=ask.bound_s + 5.0,
+            timeout_s=ask.timeout_s + 5.0,
         )
         return answer, self.world.now - began
 
@@ -113,7 +119,7 @@ class Stage:
     async def leftovers(self) -> list[str]:
         """Returns the resources still held, first during the hang and then after it."""
         during = await self._until_released(but_buffers=True)
-        self.ports.speak()
+        self.ports.resume()
         after = await self._until_released(but_buffers=False)
         return [f"held during the hang: {name}" for name in during] + [f"held: {n}" for n in after]
 
@@ -131,40 +137,40 @@ class Stage:
             await asyncio.sleep(0.5)
 
     async def play(self, case: Case) -> Verdict:
-        ask, healthy, silence = case.ask, case.healthy, case.silence
-        self.ports.silence = silence
+        ask, healthy, hang = case.ask, case.healthy, case.hang
+        self.ports.hang = hang
         answer, took_s = await self.ask(ask)
         wrong = []
-        if took_s > ask.bound_s + 0.5:
-            wrong.append(f"took {took_s:.1f} s of {ask.bound_s:.1f} s")
-        if answer.status != healthy and not _is_refusal(answer, silence, ask):
+        if took_s > ask.timeout_s + 0.5:
+            wrong.append(f"took {took_s:.1f} s of {ask.timeout_s:.1f} s")
+        if answer.status != healthy and not _is_refusal(answer, hang, ask):
             wrong.append(f"{answer.status} {answer.error} {answer.body[:160]!r}, not {healthy}")
         wrong += await self.leftovers()
         wrong += self.world.anomalies
-        return Verdict(f"{ask.name} while {describe(silence)}", took_s, wrong)
+        return Verdict(f"{ask.name} while {describe(hang)}", took_s, wrong)
 
 
-def _is_refusal(answer: Answer, silence: Silence, ask: Ask) -> bool:
+def _is_refusal(answer: Response, hang: Hang, ask: SampleRequest) -> bool:
     """Returns whether the response is an acceptable 503 or broken stream. One hung drive or node excuses neither."""
-    if silence.place and ask.name not in NEED_EVERY_NODE:
+    if hang.place and ask.name not in NEED_EVERY_NODE:
         return False
     return (answer.status == 503 and "retry-after" in answer.headers) or (
         ask.streams and answer.error == "broken"
     )
 
 
-def describe(silence: Silence) -> str:
-    return f"{silence.call} hangs {f'at {silence.place}' if silence.place else 'everywhere'}"
+def describe(hang: Hang) -> str:
+    return f"{hang.call} hangs {f'at {hang.place}' if hang.place else 'everywhere'}"
 
 
-def silences(seen: dict[Call, set[str]], world: World) -> list[Silence]:
+def hangs_of(seen: dict[Call, set[str]], world: SimulatedCluster) -> list[Hang]:
     """Returns a hang of each call everywhere, and at a single other node or drive."""
     found = []
     for call, places in sorted(seen.items()):
-        found.append(Silence(call=call))
+        found.append(Hang(call=call))
         others = sorted(places - {world.boxes[HERE].name})
         if others and call.port != "cpu":
-            found.append(Silence(call=call, place=others[0]))
+            found.append(Hang(call=call, place=others[0]))
     return found
 
 
@@ -172,19 +178,19 @@ def silences(seen: dict[Call, set[str]], world: World) -> list[Silence]:
 class Case:
     """A request, its status in a healthy cluster, and the call that hangs."""
 
-    ask: Ask
+    ask: SampleRequest
     healthy: int
-    silence: Silence
+    hang: Hang
 
 
 async def cases(stage: Stage) -> list[Case]:
     """Returns every request combined with every hang of its calls."""
     found = []
     app = await stage.world.boxes[HERE].served(CONSOLE_PORT)[1].application()
-    for ask in (*s3_asks(stage.upload_id, stage.etag), *console_asks(app)):
+    for ask in (*s3_requests(stage.upload_id, stage.etag), *console_requests(app)):
         (answer, _), seen = await branch(stage.listen(partial(stage.ask, ask)))
         assert answer.status not in (0, 500, 503), (ask, answer)
-        found += [Case(ask, answer.status, silence) for silence in silences(seen, stage.world)]
+        found += [Case(ask, answer.status, hang) for hang in hangs_of(seen, stage.world)]
     return found
 
 
@@ -192,7 +198,7 @@ def sampled(every: list[Case], seed: int) -> list[Case]:
     """Picks one random request for each call, hanging everywhere and at one target."""
     alike: dict[tuple[Call, bool], list[Case]] = {}
     for case in every:
-        alike.setdefault((case.silence.call, bool(case.silence.place)), []).append(case)
+        alike.setdefault((case.hang.call, bool(case.hang.place)), []).append(case)
     rng = random.Random(seed)
     return [rng.choice(group) for group in alike.values()]
 
@@ -208,12 +214,12 @@ async def run_cases(stage: Stage, seed: int | None) -> list[Verdict]:
 def run(work: Callable[[Stage], Awaitable[list[Verdict]]]) -> list[Verdict]:
     found: list[Verdict] = []
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         stage = Stage(world, listening)
         await stage.prepare()
         found.extend(await work(stage))
 
-    with ports() as listening:
+    with intercept_calls() as listening:
         assert simulate(scenario, seed=1, console=True).anomalies == []
     return found
 
@@ -285,8 +291,8 @@ async def jobs(stage: Stage, seed: int | None) -> list[Verdict]:
         def once(job: Any = job) -> Awaitable[None]:
             return stage.world.on(HERE, runner.once(job))
 
-        async def play(silence: Silence, job: Any = job, once: Any = once) -> Verdict:
-            stage.ports.silence = silence
+        async def play(hang: Hang, job: Any = job, once: Any = once) -> Verdict:
+            stage.ports.hang = hang
             began = stage.world.now
             await once()
             took_s = stage.world.now - began
@@ -294,14 +300,14 @@ async def jobs(stage: Stage, seed: int | None) -> list[Verdict]:
             wrong = [f"took {took_s:.1f} s"] if late else []
             wrong += await stage.leftovers()
             wrong += stage.world.anomalies
-            return Verdict(f"job {job.name} while {describe(silence)}", took_s, wrong)
+            return Verdict(f"job {job.name} while {describe(hang)}", took_s, wrong)
 
         _, seen = await branch(stage.listen(once))
         seen.pop(_CHECK, None)
-        chosen = silences(seen, stage.world)
+        chosen = hangs_of(seen, stage.world)
         if seed is not None:
             chosen = random.Random(f"{seed}/{job.name}").sample(chosen, min(2, len(chosen)))
-        found += [await branch(play(silence)) for silence in chosen]
+        found += [await branch(play(hang)) for hang in chosen]
     return found
 
 
@@ -338,8 +344,8 @@ async def starts(stage: Stage) -> list[Verdict]:
         stage.ports.seen.clear()
         await world.until(lambda: world.boxes[BACK].serving, START_S)
 
-    async def play(silence: Silence) -> Verdict:
-        stage.ports.silence = silence
+    async def play(hang: Hang) -> Verdict:
+        stage.ports.hang = hang
         await come_back(stage)
         await asyncio.sleep(20.0)
         wrong = []
@@ -351,17 +357,17 @@ async def starts(stage: Stage) -> list[Verdict]:
                 wrong.append(f"GET {path}: {answer.status} {answer.error} {answer.body[:160]!r}")
             if took_s > 16.0:
                 wrong.append(f"GET {path} took {took_s:.1f} s")
-        stage.ports.speak()
+        stage.ports.resume()
         began = world.now
         try:
             await world.until(lambda: world.boxes[BACK].serving, START_S)
         except TimeoutError:
-            wrong.append(f"does not serve {START_S:.0f} s after: {world.unrest()[:3]}")
+            wrong.append(f"does not serve {START_S:.0f} s after: {world.problems()[:3]}")
         wrong += world.anomalies
-        return Verdict(f"a start while {describe(silence)}", world.now - began, wrong)
+        return Verdict(f"a start while {describe(hang)}", world.now - began, wrong)
 
     _, seen = await branch(stage.listen(healthy))
-    return [await branch(play(silence)) for silence in silences(seen, world)]
+    return [await branch(play(hang)) for hang in hangs_of(seen, world)]
 
 
 def test_node_starts_once_a_hung_call_returns() -> None:
@@ -376,10 +382,12 @@ STOPPED_S = 10.0 - DRAIN_S  # the shutdown time that remains after draining requ
 async def stops(stage: Stage) -> list[Verdict]:
     """Stops a node during a write, with each of the write's calls hanging."""
     world = stage.world
-    upload = next(a for a in s3_asks(stage.upload_id, stage.etag) if a.name == "PutObject large")
+    upload = next(
+        a for a in s3_requests(stage.upload_id, stage.etag) if a.name == "PutObject large"
+    )
 
-    async def play(silence: Silence) -> Verdict:
-        stage.ports.silence = silence
+    async def play(hang: Hang) -> Verdict:
+        stage.ports.hang = hang
         asking = asyncio.create_task(stage.ask(upload))
         await asyncio.sleep(0.01)
         running = world.boxes[HERE].node
@@ -391,10 +399,10 @@ async def stops(stage: Stage) -> list[Verdict]:
         asking.cancel()
         await asyncio.sleep(RELEASED_S)
         wrong += [f"held: {n}" for n in held(world) - stage.rest if n.endswith(" locks")]
-        return Verdict(f"a stop while {describe(silence)}", took_s, wrong)
+        return Verdict(f"a stop while {describe(hang)}", took_s, wrong)
 
     _, seen = await branch(stage.listen(partial(stage.ask, upload)))
-    return [await branch(play(Silence(call=call))) for call in sorted(seen)]
+    return [await branch(play(Hang(call=call))) for call in sorted(seen)]
 
 
 def test_node_stops_in_time_when_any_call_hangs() -> None:

@@ -20,27 +20,29 @@ from node.errors import HoldfastError, TargetFailed
 from node.rpc.errors import decode_error, encode_error
 from node.runtime.arena import Arena
 from tests.sim.drive import Answered, SimDriveProcess, SimDriveService, complete
-from tests.sim.loop import Life
+from tests.sim.loop import SimProcess
 
 if TYPE_CHECKING:
-    from tests.sim.world import Box, World
+    from tests.sim.world import SimMachine, SimulatedCluster
 
 _HOP_S = 0.00005
 _FORK_S = 0.05  # from the spawn request to the worker's start
 
 
-class SimLine:
+class SimChannel:
     """Implements one end of `node.app.workers.channel.MessageChannel`."""
 
-    def __init__(self, life: Life, handlers: Mapping[int, Callable[[bytes], Any]]) -> None:
-        self.life = life
+    def __init__(self, proc: SimProcess, handlers: Mapping[int, Callable[[bytes], Any]]) -> None:
+        self.proc = proc
         self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self.other: SimLine | None = None
+        self.other: SimChannel | None = None
         self.handlers = handlers
         self._waiting: dict[asyncio.Future[bytes], None] = {}
-        self._early: list[Callable[[SimLine], object]] = []  # sent before the other end was linked
+        self._early: list[
+            Callable[[SimChannel], object]
+        ] = []  # sent before the other end was linked
 
-    def link(self, other: SimLine) -> None:
+    def link(self, other: SimChannel) -> None:
         self.other = other
         early, self._early = self._early, []
         for arrive in early:
@@ -59,7 +61,7 @@ class SimLine:
         self._send(lambda there: there.handlers[subject](payload))
 
     def close(self) -> None:
-        self._send(SimLine.drop)
+        self._send(SimChannel.drop)
         self.drop()
 
     def drop(self) -> None:
@@ -71,15 +73,15 @@ class SimLine:
             if not future.done():
                 future.set_exception(TargetFailed("the other process of this node has ended"))
 
-    def _send(self, arrive: Callable[[SimLine], object]) -> None:
+    def _send(self, arrive: Callable[[SimChannel], object]) -> None:
         there = self.other
         if there is None:
             self._early.append(arrive)
-        elif self.life.alive and not self.lost.done():
-            there.life.after(_HOP_S, lambda: None if there.lost.done() else arrive(there))
+        elif self.proc.alive and not self.lost.done():
+            there.proc.after(_HOP_S, lambda: None if there.lost.done() else arrive(there))
 
     def asked(
-        self, subject: int, payload: bytes, asker: SimLine, future: asyncio.Future[bytes]
+        self, subject: int, payload: bytes, asker: SimChannel, future: asyncio.Future[bytes]
     ) -> None:
         def answered(found: bytes | HoldfastError) -> None:
             self._send(lambda there: there.settle(future, found))
@@ -96,7 +98,7 @@ class SimLine:
             answered(_as_received(error))
             return
         if inspect.isawaitable(answer):
-            self.life.spawn(later(answer))
+            self.proc.spawn(later(answer))
         else:
             answered(answer)
 
@@ -113,8 +115,8 @@ def _as_received(error: BaseException) -> HoldfastError:
 class SimSharedDrive(SimDriveService):
     """Implements `node.drives.gate.DriveService` for a worker."""
 
-    def __init__(self, node: SimDriveProcess, life: Life, number: int, arena: Arena) -> None:
-        self._node, self._life, self._number, self._arena = node, life, number, arena
+    def __init__(self, node: SimDriveProcess, proc: SimProcess, number: int, arena: Arena) -> None:
+        self._node, self._life, self._number, self._arena = node, proc, number, arena
 
     @property
     def running(self) -> bool:
@@ -147,25 +149,31 @@ class SimSharedDrive(SimDriveService):
         self._node.send(frame, back)
 
 
-class SimHired:
+class SimWorkerHandle:
     """Implements `node.app.workers.environment.WorkerHandle`."""
 
-    def __init__(self, line: SimLine, life: Life) -> None:
-        self.line, self.life = line, life
+    def __init__(self, line: SimChannel, proc: SimProcess) -> None:
+        self.line, self.proc = line, proc
 
     def kill(self, _pid: int) -> None:
-        self.life.end()
+        self.proc.end()
         self.line.drop()
 
     def close(self) -> None:
-        self.life.end()
+        self.proc.end()
 
 
-class SimWorkplace:
+class SimWorkerEnvironment:
     """Implements `node.app.workers.environment.WorkerEnvironment` for one run of a node."""
 
-    def __init__(self, world: World, box: Box, life: Life, drives: list[SimDriveProcess]) -> None:
-        self._world, self._box, self._life, self._drives = world, box, life, drives
+    def __init__(
+        self,
+        world: SimulatedCluster,
+        box: SimMachine,
+        proc: SimProcess,
+        drives: list[SimDriveProcess],
+    ) -> None:
+        self._world, self._box, self._life, self._drives = world, box, proc, drives
 
     async def listen(self, _host: str, _port: int, _places: int) -> None:
         pass
@@ -176,30 +184,30 @@ class SimWorkplace:
     def close(self) -> None:
         pass
 
-    async def spawn(self, start: messages.Start, handlers: Mapping[int, Any]) -> SimHired:
+    async def spawn(self, start: messages.Start, handlers: Mapping[int, Any]) -> SimWorkerHandle:
         box = self._box
-        life = Life(f"{box.name}/{start.index}")
-        self._world.lives.append(life)
-        here = SimLine(self._life, handlers)
-        box.workers[life] = here
-        life.after(_FORK_S, lambda: life.spawn(self._work(life, start, here), "worker"))
-        return SimHired(here, life)
+        proc = SimProcess(f"{box.name}/{start.index}")
+        self._world.processes.append(proc)
+        here = SimChannel(self._life, handlers)
+        box.workers[proc] = here
+        proc.after(_FORK_S, lambda: proc.spawn(self._work(proc, start, here), "worker"))
+        return SimWorkerHandle(here, proc)
 
-    async def _work(self, life: Life, start: messages.Start, there: SimLine) -> None:
+    async def _work(self, proc: SimProcess, start: messages.Start, there: SimChannel) -> None:
         world, box = self._world, self._box
         arena = Arena(start.arena_bytes, owner=start.number)
-        shared = [SimSharedDrive(drive, life, start.number, arena) for drive in self._drives]
+        shared = [SimSharedDrive(drive, proc, start.number, arena) for drive in self._drives]
         by_path = {drive.path: each for drive, each in zip(box.drives, shared, strict=True)}
         machine = replace(
-            world.machine(box, life),
+            world.machine(box, proc),
             heartbeats=NoHeartbeats(),
             drive=lambda path, _arena, _settings: by_path[path],
             peer_server=lambda _accept, _beat: NoPeers(),
             arena=lambda _size: arena,
         )
 
-        async def connect(handlers: Mapping[int, Any]) -> SimLine:
-            here = SimLine(life, handlers)
+        async def connect(handlers: Mapping[int, Any]) -> SimChannel:
+            here = SimChannel(proc, handlers)
             here.link(there)
             there.link(here)
             return here
@@ -211,5 +219,5 @@ class SimWorkplace:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         if tasks[2].done():
             await worker.stop()
-        there.life.after(_HOP_S, there.drop)
-        life.end()
+        there.proc.after(_HOP_S, there.drop)
+        proc.end()

@@ -6,24 +6,24 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from tests.sim.world import Box, World
+    from tests.sim.world import SimMachine, SimulatedCluster
 
 _BACKGROUND = frozenset({"job", "admin"})  # guard paths whose work belongs to no request
 
 
-def held(world: World) -> Counter[str]:
+def held(world: SimulatedCluster) -> Counter[str]:
     """Returns the locks, buffers, permits, streams and tasks of every node, by name."""
     found: Counter[str] = Counter()
     for box in world.boxes.values():
-        if box.node is not None and box.life is not None:
+        if box.node is not None and box.proc is not None:
             found.update({f"{box.name} {name}": count for name, count in _of(box).items()})
     return found
 
 
-def _of(box: Box) -> Counter[str]:
+def _of(box: SimMachine) -> Counter[str]:
     running: Any = box.node
-    life = box.life
-    assert life is not None
+    proc = box.proc
+    assert proc is not None
     found: Counter[str] = Counter()
     found["bytes of stripe buffers"] = running.arena.size_bytes - running.arena.free_bytes
     found["waiting for stripe buffers"] = running.arena.waiting
@@ -39,7 +39,7 @@ def _of(box: Box) -> Counter[str]:
         found[f"{kind}s in flight"] = count
     if running.engine is not None:
         found["locks"] = running.engine.locks.table.size
-    for task in life.tasks:
+    for task in proc.tasks:
         coroutine = task.get_coro()
         found[f"task {getattr(coroutine, '__qualname__', coroutine)}"] += 1
     return +found

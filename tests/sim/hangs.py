@@ -22,9 +22,9 @@ from node.drives.gate import NO_DRIVE, operation_of
 from node.rpc.methods import Method
 from tests.sim import world as worlds
 from tests.sim.drive import SimDriveProcess
-from tests.sim.loop import current_life
+from tests.sim.loop import current_process
 from tests.sim.wire import Stream
-from tests.sim.world import SimCpu, World
+from tests.sim.world import SimCpu, SimulatedCluster
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -39,37 +39,37 @@ class Call:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Silence:
+class Hang:
     """Selects the calls that hang. `call` None means all calls, and an empty `place` all nodes and drives."""
 
     call: Call | None
     place: str = ""
 
 
-class Ports:
+class CallInterceptor:
     """Records every call, and holds back those that should hang."""
 
     def __init__(self) -> None:
         self.seen: dict[Call, set[str]] = {}
-        self.silence: Silence | None = None
+        self.hang: Hang | None = None
         self._kept: list[Callable[[], object]] = []
 
-    def silent(self, call: Call, place: str) -> bool:
+    def hangs(self, call: Call, place: str) -> bool:
         self.seen.setdefault(call, set()).add(place)
-        now = self.silence
+        now = self.hang
         return now is not None and now.call in (None, call) and now.place in ("", place)
 
     def keep(self, proceed: Callable[[], object]) -> None:
         self._kept.append(proceed)
 
-    def speak(self) -> None:
+    def resume(self) -> None:
         """Ends the hang and runs all held calls."""
-        self.silence = None
+        self.hang = None
         kept, self._kept = self._kept, []
         for proceed in kept:
             proceed()
 
-    def listen(self, world: World, number: int) -> None:
+    def listen(self, world: SimulatedCluster, number: int) -> None:
         """Wraps a node's RPC handlers. Must be repeated after each restart."""
         node = world.boxes[number].node
         assert node is not None
@@ -80,11 +80,11 @@ class Ports:
     def _handled(
         self, place: str, method: Method, handler: Any, context: Any, payload: bytes
     ) -> Any:
-        if not self.silent(Call("peer", method.name), place):
+        if not self.hangs(Call("peer", method.name), place):
             return handler(context, payload)
         answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-        life = current_life()
-        assert life is not None
+        proc = current_process()
+        assert proc is not None
 
         async def late() -> None:
             response = handler(context, payload)
@@ -92,7 +92,7 @@ class Ports:
             if not answer.done():
                 answer.set_result(result)
 
-        self.keep(lambda: life.spawn(_quiet(late())))
+        self.keep(lambda: proc.spawn(_quiet(late())))
         return answer
 
 
@@ -102,14 +102,14 @@ async def _quiet(work: Any) -> None:
 
 
 @contextlib.contextmanager
-def ports() -> Iterator[Ports]:
+def intercept_calls() -> Iterator[CallInterceptor]:
     """Intercepts the drive, stream and CPU calls of all nodes. RPC methods also need `listen`."""
-    found = Ports()
+    found = CallInterceptor()
     send, transmit, run = SimDriveProcess.send, Stream.transmit, SimCpu.run
 
     def drive_send(self: SimDriveProcess, frame: bytes, answered: Any) -> None:
         call = Call("drive", operation_of(frame[len(NO_DRIVE) :]) or "?")
-        if not found.silent(call, self.drive.path):
+        if not found.hangs(call, self.drive.path):
             send(self, frame, answered)
             return
         self._next_call += 1
@@ -123,15 +123,15 @@ def ports() -> Iterator[Ports]:
 
     def stream_transmit(self: Stream, what: str, data: bytes) -> None:
         target = self._connection.ends(self._forward)[1]
-        if not found.silent(Call("stream", self._kind), target):
+        if not found.hangs(Call("stream", self._kind), target):
             transmit(self, what, data)
             return
         found.keep(lambda: transmit(self, what, data))
 
     async def cpu_run(self: SimCpu, work: Callable[..., Any], *arguments: object) -> Any:
         name = getattr(work, "__name__", type(work).__name__)
-        life = current_life()
-        if found.silent(Call("cpu", name), life.name if life is not None else ""):
+        proc = current_process()
+        if found.hangs(Call("cpu", name), proc.name if proc is not None else ""):
             done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             found.keep(lambda: done.done() or done.set_result(None))
             await done

@@ -15,7 +15,7 @@ from node.protocol.record import Kind
 from node.quorum.sets import SetView
 
 if TYPE_CHECKING:
-    from tests.sim.world import Box, World
+    from tests.sim.world import SimMachine, SimulatedCluster
 
 POLL_INTERVAL_S = 0.25
 
@@ -23,7 +23,7 @@ POLL_INTERVAL_S = 0.25
 class LeaseWatch:
     """Holds a lock on every node, and checks that a node isolated for a whole lease considers it invalid."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: SimulatedCluster) -> None:
         self.world = world
         self.alone_since: dict[int, float] = {}
         self._lockers: dict[int, object] = {}
@@ -41,21 +41,21 @@ class LeaseWatch:
                     self.alone_since.setdefault(number, self.world.now)
                 else:
                     self.alone_since.pop(number, None)
-                if box.serving and self._lockers.get(number) is not box.life:
-                    self._lockers[number] = box.life
-                    assert box.life is not None
-                    box.life.spawn(self._lock(number, box))
+                if box.serving and self._lockers.get(number) is not box.proc:
+                    self._lockers[number] = box.proc
+                    assert box.proc is not None
+                    box.proc.spawn(self._lock(number, box))
             await asyncio.sleep(POLL_INTERVAL_S)
 
     def _alone(self, number: int) -> bool:
         """Returns whether the node cannot reach a quorum of lock servers."""
         world, me = self.world, self.world.boxes[number]
-        if me.life is None or me.life.frozen:
+        if me.proc is None or me.proc.frozen:
             return True
         # A lock server responds as soon as its process runs, long before its node serves clients.
         others = sum(
-            other.life is not None
-            and other.life.running
+            other.proc is not None
+            and other.proc.running
             and world.network.passes(me.name, other.name)
             and world.network.passes(other.name, me.name)
             for other in world.boxes.values()
@@ -63,7 +63,7 @@ class LeaseWatch:
         )
         return others + 1 < len(world.boxes) // 2 + 1
 
-    async def _lock(self, number: int, box: Box) -> None:
+    async def _lock(self, number: int, box: SimMachine) -> None:
         service = self.world.engine(number).lock_service
         while True:
             await asyncio.sleep(POLL_INTERVAL_S)
@@ -78,17 +78,17 @@ class LeaseWatch:
                     self._check(number, box, won_at)
                     await asyncio.sleep(POLL_INTERVAL_S)
 
-    def _check(self, number: int, box: Box, won_at: float) -> None:
+    def _check(self, number: int, box: SimMachine, won_at: float) -> None:
         since = self.alone_since.get(number, self.world.now)
         alone_s = self.world.now - since
         # A lock won since then shows that a quorum was reachable after all.
         if alone_s > LOCK_LEASE_S + 0.5 and won_at <= since:
-            self.world.wrong(
+            self.world.add_anomaly(
                 f"{box.name} considers a lock valid after {alone_s:.1f} s in isolation"
             )
 
 
-async def collect_tombstones(world: World) -> None:
+async def collect_tombstones(world: SimulatedCluster) -> None:
     """Collects tombstones as soon as the protocol allows: when committed, synced and alone on every drive."""
     view: SetView = world.engine(1).cluster.views[0]
     by_id = {box_drive_id(world, path): path for path in world.room.drives}
@@ -98,15 +98,15 @@ async def collect_tombstones(world: World) -> None:
             for drive_id in view.drive_of:
                 number = int(by_id[drive_id].split("/")[1].removeprefix("node"))
                 box = world.boxes[number]
-                if box.serving and box.life is not None and box.node is not None:
+                if box.serving and box.proc is not None and box.node is not None:
                     ask = box.node.gate.ask(
                         drive_id, drive_ops.CollectTombstones(key, epoch), deadline=world.now + 2.0
                     )
-                    box.life.spawn(_quietly(ask))
+                    box.proc.spawn(_quietly(ask))
             world.faults["tombstone collected"] += 1
 
 
-def box_drive_id(world: World, path: str) -> bytes:
+def box_drive_id(world: SimulatedCluster, path: str) -> bytes:
     process = world.room.drives[path].process
     assert process is not None and process.server is not None
     store = process.server.store
@@ -121,7 +121,7 @@ async def _quietly(ask: object) -> None:
         return
 
 
-def _collectable(world: World) -> list[tuple[bytes, bytes]]:
+def _collectable(world: SimulatedCluster) -> list[tuple[bytes, bytes]]:
     """Returns the keys for which every drive holds only a tombstone."""
     counts: dict[tuple[bytes, bytes], int] = {}
     for drive in world.room.drives.values():

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from node.limits import UPLOAD_CONCURRENCY
-from tests.sim.world import World, simulate
+from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
@@ -19,7 +19,7 @@ TIMEOUT_S = 90.0
 
 @pytest.mark.timeout(400)
 def test_256_concurrent_uploads_finish_despite_slow_clients() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(HERE, "PUT", "/bucket")).status == 200
         slow_clients = [

@@ -6,12 +6,21 @@ from collections.abc import Hashable
 
 from node.model.objects import NewObject
 from node.shards.bodies import BytesBody
-from tests.crash.story import KEY, LARGE_NEW, LARGE_OLD, SMALL_OLD, Step, Story, object_seen, there
-from tests.crash.world import COORDINATOR, CrashWorld, settled
+from tests.crash.scenario import (
+    KEY,
+    LARGE_NEW,
+    LARGE_OLD,
+    SMALL_OLD,
+    Scenario,
+    Step,
+    observe_object,
+    there,
+)
+from tests.crash.world import COORDINATOR, CrashCluster, retrying
 
 
 def versions(*contents: bytes) -> Step:
-    async def prepare(world: CrashWorld) -> None:
+    async def prepare(world: CrashCluster) -> None:
         await there(None)(world)
 
         def enable(settings: dict[str, str]) -> None:
@@ -29,20 +38,20 @@ def versions(*contents: bytes) -> Step:
     return prepare
 
 
-async def _put(world: CrashWorld) -> None:
+async def _put(world: CrashCluster) -> None:
     await world.put(KEY, LARGE_NEW, at=COORDINATOR)
 
 
-async def _delete(world: CrashWorld) -> None:
+async def _delete(world: CrashCluster) -> None:
     await world.delete(KEY, at=COORDINATOR)
 
 
-async def _delete_version(world: CrashWorld) -> None:
+async def _delete_version(world: CrashCluster) -> None:
     version = world.notes["version"]
     await world.on(COORDINATOR, lambda o, d: o.delete("bucket", KEY, version=version, deadline=d))
 
 
-async def _read(world: CrashWorld, at: int, version: str) -> bytes:
+async def _read(world: CrashCluster, at: int, version: str) -> bytes:
     async def read(objects, deadline):
         reading = await objects.get("bucket", KEY, version=version, deadline=deadline)
         try:
@@ -53,38 +62,40 @@ async def _read(world: CrashWorld, at: int, version: str) -> bytes:
     return await world.on(at, read)
 
 
-async def versions_seen(world: CrashWorld, at: int) -> Hashable:
+async def observe_versions(world: CrashCluster, at: int) -> Hashable:
     """Returns the result of a plain GET, then each version's data, newest first (None for a delete marker)."""
-    page = await settled(
+    page = await retrying(
         lambda: world.on(at, lambda o, d: o.list_versions("bucket", prefix=KEY, deadline=d))
     )
     found = [
-        None if listed.is_marker else await settled(lambda v=listed.version_id: _read(world, at, v))
+        None
+        if listed.is_marker
+        else await retrying(lambda v=listed.version_id: _read(world, at, v))
         for listed in page.versions
     ]
-    return await object_seen(world, at), *found
+    return await observe_object(world, at), *found
 
 
-VERSION_STORIES = [
-    Story(
+VERSION_SCENARIOS = [
+    Scenario(
         name="overwrite-versioned",
         prepare=versions(LARGE_OLD),
         act=_put,
-        look=versions_seen,
+        observe=observe_versions,
         states={"old": (LARGE_OLD, LARGE_OLD), "new": (LARGE_NEW, LARGE_NEW, LARGE_OLD)},
     ),
-    Story(
+    Scenario(
         name="delete-versioned",
         prepare=versions(SMALL_OLD),
         act=_delete,
-        look=versions_seen,
+        observe=observe_versions,
         states={"old": (SMALL_OLD, SMALL_OLD), "new": (None, None, SMALL_OLD)},
     ),
-    Story(
+    Scenario(
         name="delete-version",
         prepare=versions(SMALL_OLD, LARGE_OLD),
         act=_delete_version,
-        look=versions_seen,
+        observe=observe_versions,
         states={"old": (LARGE_OLD, LARGE_OLD, SMALL_OLD), "new": (SMALL_OLD, SMALL_OLD)},
     ),
 ]

@@ -12,9 +12,9 @@ from node.guard.policy import ADMIN
 from node.iam_api.actions import ACTIONS
 from node.iam_api.types import Action
 from node.limits import KEY_USE_STORE_INTERVAL_S
-from tests.sim.client import Answer, Client
-from tests.sim.silence import Silence, ports
-from tests.sim.world import World, simulate
+from tests.sim.client import Client, Response
+from tests.sim.hangs import Hang, intercept_calls
+from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
@@ -61,7 +61,7 @@ def form_of(row: Action) -> bytes:
     return urlencode(fields).encode()
 
 
-async def ask(world: World, row: Action) -> tuple[Answer, float]:
+async def ask(world: SimulatedCluster, row: Action) -> tuple[Response, float]:
     began = world.now
     answer = await world.client.request(
         HERE, "POST", "/", headers=FORM, body=form_of(row), service=row.service
@@ -70,12 +70,12 @@ async def ask(world: World, row: Action) -> tuple[Answer, float]:
 
 
 def test_every_action_ends_in_time_when_all_calls_hang() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         for name in ("CreateUser", "CreateGroup", "CreateRole"):
             assert (await ask(world, ACTIONS[name]))[0].status == 200
         outside.listen(world, HERE)
-        outside.silence = Silence(call=None)
+        outside.hang = Hang(call=None)
         answers = await asyncio.gather(*(ask(world, row) for row in ACTIONS.values()))
         refused = 0
         for row, (answer, took_s) in zip(ACTIONS.values(), answers, strict=True):
@@ -85,14 +85,16 @@ def test_every_action_ends_in_time_when_all_calls_hang() -> None:
                 assert "retry-after" in answer.headers, row.name
                 refused += 1
         assert refused > 20, "those that change something cannot"
-        outside.speak()
+        outside.resume()
 
-    with ports() as outside:
+    with intercept_calls() as outside:
         assert simulate(scenario, seed=1).anomalies == []
 
 
 def test_key_last_use_survives_power_off_of_all_nodes() -> None:
-    async def post(world: World, node: int, action: str, client: Client, **fields: str) -> str:
+    async def post(
+        world: SimulatedCluster, node: int, action: str, client: Client, **fields: str
+    ) -> str:
         body = urlencode({"Action": action, **fields}).encode()
         answer = await client.request(
             node, "POST", "/", headers=FORM, body=body, service=ACTIONS[action].service
@@ -100,7 +102,7 @@ def test_key_last_use_survives_power_off_of_all_nodes() -> None:
         assert answer.status == 200, answer
         return answer.body.decode()
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         await post(world, 1, "CreateUser", world.client, UserName="anna")
         made = await post(world, 1, "CreateAccessKey", world.client, UserName="anna")
@@ -117,7 +119,7 @@ def test_key_last_use_survives_power_off_of_all_nodes() -> None:
         for number in world.boxes:
             world.power_on(number)
         await world.until(world.all_serving, 60)
-        await world.settled(60)
+        await world.wait_healthy(60)
         reply = await post(world, 3, "GetAccessKeyLastUsed", world.client, AccessKeyId=key)
         assert "<UserName>anna</UserName>" in reply and "<LastUsedDate>2023-11-14T" in reply
         assert "<ServiceName>sts</ServiceName>" in reply

@@ -9,7 +9,7 @@ from typing import Any
 
 from node.errors import NoSuchKey
 from node.limits import KIB
-from tests.crash.world import CrashWorld, settled
+from tests.crash.world import CrashCluster, retrying
 from tests.fakes.in_process_cluster import content
 
 # Small stripes follow the same rules and halve the run time.
@@ -20,18 +20,18 @@ KEY = "k"
 SMALL_OLD, SMALL_NEW = content(SMALL_BYTES, 1), content(SMALL_BYTES, 2)
 LARGE_OLD, LARGE_NEW = content(LARGE_BYTES, 3), content(LARGE_BYTES, 4)
 
-Step = Callable[[CrashWorld], Awaitable[Any]]
-Look = Callable[[CrashWorld, int], Awaitable[Hashable]]
+Step = Callable[[CrashCluster], Awaitable[Any]]
+Observer = Callable[[CrashCluster, int], Awaitable[Hashable]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Story:
+class Scenario:
     """One request. `act` sends it to the coordinator, and may return the name of the state that it guarantees."""
 
     name: str
     prepare: Step
     act: Step
-    look: Look
+    observe: Observer
     states: Mapping[str, Hashable]  # allowed states, oldest first; "old" and "new" may be equal
     retry: Step | None = None  # run by the client if it got no response
     last: Step | None = None  # must succeed at the end
@@ -40,7 +40,7 @@ class Story:
 
 
 def there(data: bytes | None, key: str = KEY) -> Step:
-    async def prepare(world: CrashWorld) -> None:
+    async def prepare(world: CrashCluster) -> None:
         await world.bucket()
         if data is not None:
             await world.put(key, data, at=4)
@@ -52,7 +52,7 @@ def etag_of(data: bytes) -> str:
     return hashlib.md5(data, usedforsecurity=False).hexdigest()
 
 
-async def object_seen(world: CrashWorld, at: int, key: str = KEY) -> bytes | None:
+async def observe_object(world: CrashCluster, at: int, key: str = KEY) -> bytes | None:
     """Returns a key's data as one node serves it, and checks that the listing agrees."""
 
     async def get() -> bytes | None:
@@ -61,9 +61,9 @@ async def object_seen(world: CrashWorld, at: int, key: str = KEY) -> bytes | Non
         except NoSuchKey:
             return None
 
-    data: bytes | None = await settled(get)
+    data: bytes | None = await retrying(get)
     size = None if data is None else len(data)
-    page = await settled(
+    page = await retrying(
         lambda: world.on(at, lambda o, d: o.list_objects("bucket", prefix=key, deadline=d))
     )
     listed = {o.key: o.size for o in page.objects}
