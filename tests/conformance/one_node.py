@@ -29,7 +29,8 @@ class OneNode:
         accounts = {name: server.create_account(name) for name in ("owner", "other")}
         self.account_ids = {name: account_id for name, (account_id, _) in accounts.items()}
         self.keys = {name: key for name, (_, key) in accounts.items()}
-        self.owner: Any = self.client("owner")
+        # Like SDKs over TLS, this client skips the SHA-256 of payloads. All others sign them.
+        self.owner: Any = self.client("owner", s3={"payload_signing_enabled": False})
         self.other: Any = self.client("other")
         self.anonymous: Any = client_of(server, signature_version=UNSIGNED)
 

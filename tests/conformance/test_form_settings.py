@@ -83,7 +83,7 @@ def test_tags(node: OneNode, s3: Any, anonymous: bool) -> None:
 @pytest.mark.parametrize("data", [b"text", noise(PART + 1)], ids=["small", "large"])
 def test_checksums(node: OneNode, s3: Any, bucket: str, algorithm: str, data: bytes) -> None:
     header = f"x-amz-checksum-{algorithm.lower()}"
-    right, wrong = checksum(algorithm, data)(algorithm, b"other")
+    right, wrong = checksum(algorithm, data), checksum(algorithm, b"other")
     for value, status in ((right, 204), (wrong, 400), ("none", 400)):
         assert sent(node, bucket, {header: value}, data) == status
     reported = {f"Checksum{algorithm}": right, "ChecksumType": "FULL_OBJECT"}

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from node.model.checksums import ALGORITHMS
-from node.s3.types import OPERATIONS, Operation
+from node.s3.operations.table import OPERATIONS
+from node.s3.types import Operation
 from tests.fakes.checksums import checksum
 from tests.fakes.invalid_requests import (
     BUCKET,
@@ -21,18 +22,19 @@ from tests.fakes.invalid_requests import (
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, FakeSettings, S3TestServer, listening
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def world() -> Iterator[S3TestServer]:
     settings = FakeSettings(website_domain="web.s3.test", replication_targets={"default": ""})
     with listening(S3TestServer(settings)) as found:
-        found.client("iam").create_user(UserName="x")  # named by the valid bucket policy
+        # The valid bucket policy and inventory configuration refer to this user and this key.
+        found.in_loop(found.identity.changes.create_user("x", deadline=found.deadline()))
+        found.in_loop(found.identity.changes.create_master_key("k", deadline=found.deadline()))
         yield found
 
 
 @pytest.fixture
 def client(world: S3TestServer) -> Iterator[RawClient]:
     found = RawClient("127.0.0.1", world.port, ROOT, ROOT_SECRET)
-    world.logged.clear()
     yield found
     unexpected = [line for line in world.logged if line["event"] == "unexpected error"]
     assert not unexpected, unexpected[:3]

@@ -12,6 +12,7 @@ import socket
 import time
 import xml.etree.ElementTree as ET
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import quote
@@ -504,22 +505,39 @@ class RawClient:
     secret: str
     problems: list[str] = field(default_factory=list)
     sent: int = 0
+    _idle: socket.socket | None = None
 
     def ask(self, case: Case) -> Response | None:
-        """Returns the response, or None if the server closed the connection without one."""
+        """Returns the response, or None if the server closed the connection without one.
+
+        Well-framed requests share a connection. Any other gets its own and half-closes it.
+        """
         self.sent += 1
-        with socket.create_connection(
-            (self.host, self.port), timeout=RESPONSE_TIMEOUT_S
-        ) as connection:
-            try:
-                connection.sendall(self._wire(case))
+        framed = not case.raw and case.announce and len(case.body) < 65536
+        connection = self._idle if framed else None
+        if connection is None:
+            connection = socket.create_connection((self.host, self.port), RESPONSE_TIMEOUT_S)
+        else:
+            self._idle = None
+        with suppress(OSError):  # the server may reject a request before reading all of it
+            connection.sendall(self._wire(case))
+            if not framed:
                 connection.shutdown(socket.SHUT_WR)
-            except OSError:
-                pass  # the server may reject a request before reading all of it
-            try:
-                return _read_response(connection, case.method)
-            except (ConnectionError, ValueError):
-                return None
+        try:
+            response = _read_response(connection, case.method)
+            closing = response.headers.get("connection") == "close"
+            if framed and not closing and "transfer-encoding" not in response.headers:
+                self._idle = connection
+            return response
+        except (ConnectionError, ValueError):
+            return None
+        finally:
+            if connection is not self._idle:
+                connection.close()
+
+    def __del__(self) -> None:
+        if self._idle is not None:
+            self._idle.close()
 
     def check(self, case: Case) -> Response | None:
         """Sends the case and records any unacceptable response in `problems`."""
@@ -541,7 +559,6 @@ class RawClient:
         """Creates the buckets, objects and a multipart upload. Returns the upload ID."""
         locked = (("x-amz-bucket-object-lock-enabled", "true"),)
         self.ask(Case(label="bucket", method="PUT", path=f"/{BUCKET}", headers=locked))
-        self.ask(Case(label="empty bucket", method="PUT", path=f"/{EMPTY_BUCKET}"))
         self.ask(Case(label="source", method="PUT", path=f"/{BUCKET}/another-key", body=b"content"))
         cors = GOOD_DOCUMENTS["PutBucketCors"]
         self.ask(
@@ -559,6 +576,11 @@ class RawClient:
                 body=policy,
             )
         )
+        return self._recreate()
+
+    def _recreate(self) -> str:
+        """Creates what a successful request can destroy. Returns the upload ID."""
+        self.ask(Case(label="empty bucket", method="PUT", path=f"/{EMPTY_BUCKET}"))
         put = self.ask(Case(label="object", method="PUT", path=f"/{BUCKET}/{KEY}", body=b"content"))
         begun = self.ask(
             Case(label="upload", method="POST", path=f"/{BUCKET}/{KEY}", query=(("uploads", ""),))
@@ -584,10 +606,14 @@ class RawClient:
             if number == 0:
                 self._check_valid(row, response)
             if destroys(row) and response is not None and response.status < 300:
-                upload = self.prepare()
+                upload = self._recreate()
 
     def _check_valid(self, row: Operation, response: Response | None) -> None:
         status = response.status if response is not None else 0
+        if row.name == "RestoreObject":  # the object is not in cold storage
+            if response is None or response.code != "InvalidObjectState":
+                self.problems.append(f"{row.name}: {status} instead of InvalidObjectState")
+            return
         # A 404 is correct for a configuration, retention or legal hold that was never set.
         absent = (
             status == 404
