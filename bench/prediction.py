@@ -15,7 +15,7 @@ import random
 import statistics
 from dataclasses import dataclass, field
 
-from node.observe.condition import WINDOW_S, ConditionGroup
+from node.observe.failure_prediction import WINDOW_S, ConditionGroup
 
 DAY = int(86400 / WINDOW_S)  # in windows
 HOUR = DAY // 24

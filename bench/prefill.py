@@ -17,7 +17,7 @@ import rocksdict
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.drive_ops import UsageCounts
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.engine import Engine, options_of
 
 
@@ -40,11 +40,11 @@ def fill(folder: Path, bucket: str, like: str, keys: Iterable[str]) -> None:
 
 def _record(catalog: Path, bucket: str, key: str) -> records.Record:
     engine = Engine(str(catalog))
-    row = rows.REGISTER + records.catalog_key(bucket, key)
+    row = row_format.REGISTER + records.catalog_key(bucket, key)
     value = engine.get(row)
     engine.close()
     assert value is not None, f"{catalog} has no {key}"
-    found = records.decode(rows.decode_register(row, value).entries[-1].record)
+    found = records.decode(row_format.decode_register(row, value).entries[-1].record)
     assert found.size == 0
     return found
 
@@ -57,18 +57,18 @@ def _rows(
     for name in sorted(records.catalog_key(bucket, key) for key in keys):
         epoch = ep.make(1, fill_id + next(numbers).to_bytes(6, "big"))
         record = records.encode(records.replace(original, epoch=epoch))
-        row = rows.REGISTER + name
-        entry = rows.EntryRow(epoch, original.base, record, rows.SHARD_NONE)
-        yield row, rows.encode(row, rows.RegisterRow(epoch, (entry,)))
+        row = row_format.REGISTER + name
+        entry = row_format.EntryRow(epoch, original.base, record, row_format.SHARD_NONE)
+        yield row, row_format.encode(row, row_format.RegisterRow(epoch, (entry,)))
 
 
 def _ingest(catalog: Path, bucket: str, sorted_rows: str, count: int) -> None:
     engine = Engine(str(catalog))
     engine._db.ingest_external_file([sorted_rows])
-    usage_key = rows.USAGE + bucket.encode()
+    usage_key = row_format.USAGE + bucket.encode()
     known = engine.get(usage_key)
-    before = UsageCounts() if known is None else rows.decode_usage(usage_key, known)
+    before = UsageCounts() if known is None else row_format.decode_usage(usage_key, known)
     after = records.replace(before, objects=before.objects + count)
-    engine.write({usage_key: rows.encode(usage_key, after)}, {})
+    engine.write({usage_key: row_format.encode(usage_key, after)}, {})
     engine.flush()
     engine.close()

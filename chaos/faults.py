@@ -7,7 +7,7 @@ import enum
 import msgspec
 
 
-class Kind(enum.StrEnum):
+class FaultKind(enum.StrEnum):
     POWER_OFF = "power-off"
     KILL = "kill"
     KILL_WORKER = "kill-worker"
@@ -26,35 +26,42 @@ class Kind(enum.StrEnum):
     DRIVE_OLDER = "drive-older"
 
 
-FAULTS: dict[Kind, str] = {
-    Kind.POWER_OFF: "power loss without FIN or RST; the laboratory also drops the page cache",
-    Kind.KILL: "SIGKILL; peers see their connections close",
-    Kind.KILL_WORKER: "SIGKILL of one randomly chosen worker process",
-    Kind.FREEZE: "the processes are paused; the kernel still accepts connections",
-    Kind.FREEZE_HOST: "the processes are paused and the kernel stops responding",
-    Kind.UNPLUG: "the network cable is disconnected; the processes keep running",
-    Kind.MUTE: "one-way partition: the node receives packets, but its own are dropped",
-    Kind.SLOW_LINK: "adds delay_ms in each direction and drops loss_percent of all frames",
-    Kind.DRIVE_STOP: "the drive process is paused",
-    Kind.DRIVE_HANG: "the device hangs and its process blocks in the kernel",
-    Kind.DRIVE_FAIL: "every block request fails with an I/O error",
-    Kind.DRIVE_SLOW: "every block request takes delay_ms longer",
-    Kind.DRIVE_FULL: "the drive has only 4 MiB free",
-    Kind.DRIVE_READONLY: "the file system becomes read-only",
-    Kind.DRIVE_REPLACE: "the drive is permanently replaced with an empty one",
-    Kind.DRIVE_OLDER: "the drive is copied at the start and rolled back at the end; the node is killed both times",
+FAULTS: dict[FaultKind, str] = {
+    FaultKind.POWER_OFF: "power loss without FIN or RST; the laboratory also drops the page cache",
+    FaultKind.KILL: "SIGKILL; peers see their connections close",
+    FaultKind.KILL_WORKER: "SIGKILL of one randomly chosen worker process",
+    FaultKind.FREEZE: "the processes are paused; the kernel still accepts connections",
+    FaultKind.FREEZE_HOST: "the processes are paused and the kernel stops responding",
+    FaultKind.UNPLUG: "the network cable is disconnected; the processes keep running",
+    FaultKind.MUTE: "one-way partition: the node receives packets, but its own are dropped",
+    FaultKind.SLOW_LINK: "adds delay_ms in each direction and drops loss_percent of all frames",
+    FaultKind.DRIVE_STOP: "the drive process is paused",
+    FaultKind.DRIVE_HANG: "the device hangs and its process blocks in the kernel",
+    FaultKind.DRIVE_FAIL: "every block request fails with an I/O error",
+    FaultKind.DRIVE_SLOW: "every block request takes delay_ms longer",
+    FaultKind.DRIVE_FULL: "the drive has only 4 MiB free",
+    FaultKind.DRIVE_READONLY: "the file system becomes read-only",
+    FaultKind.DRIVE_REPLACE: "the drive is permanently replaced with an empty one",
+    FaultKind.DRIVE_OLDER: "the drive is copied at the start and rolled back at the end; the node is killed both times",
 }
-DRIVE_FAULTS = frozenset(kind for kind in Kind if kind.startswith("drive-"))
+DRIVE_FAULTS = frozenset(kind for kind in FaultKind if kind.startswith("drive-"))
 UNREACHABLE_FAULTS = frozenset(
-    {Kind.POWER_OFF, Kind.KILL, Kind.FREEZE, Kind.FREEZE_HOST, Kind.UNPLUG, Kind.MUTE}
+    {
+        FaultKind.POWER_OFF,
+        FaultKind.KILL,
+        FaultKind.FREEZE,
+        FaultKind.FREEZE_HOST,
+        FaultKind.UNPLUG,
+        FaultKind.MUTE,
+    }
 )
-NODE_FAULTS = UNREACHABLE_FAULTS | {Kind.SLOW_LINK, Kind.DRIVE_OLDER}
+NODE_FAULTS = UNREACHABLE_FAULTS | {FaultKind.SLOW_LINK, FaultKind.DRIVE_OLDER}
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """One scheduled fault. It begins `at` seconds into the load and lasts `seconds` (None: until the load ends)."""
 
-    kind: Kind
+    kind: FaultKind
     nodes: tuple[int, ...]
     at: float = 0.0
     seconds: float | None = None

@@ -22,7 +22,7 @@ from chaos.environments import (
     drive_process,
     workers,
 )
-from chaos.faults import Fault, Kind
+from chaos.faults import Fault, FaultKind
 from chaos.lab import LabError
 from chaos.running_clusters import ComposeCluster, RunningDevCluster
 
@@ -141,14 +141,14 @@ def _mute(world: LabEnvironment, node: int) -> None:
 
 
 # (inject, revert) in both environments that start their own cluster.
-_COMMON: Mapping[Kind, tuple[Action, Action]] = {
-    Kind.POWER_OFF: (
+_COMMON: Mapping[FaultKind, tuple[Action, Action]] = {
+    FaultKind.POWER_OFF: (
         lambda w, f: w.poweroff(*f.nodes),
         _each(lambda w, n: w.poweron(n)),
     ),
-    Kind.DRIVE_STOP: (_signal_drive(signal.SIGSTOP), _signal_drive(signal.SIGCONT)),
-    Kind.DRIVE_OLDER: (_take_snapshot, _restore_snapshot),
-    Kind.KILL_WORKER: (_each(_kill_worker), lambda _w, _f: None),
+    FaultKind.DRIVE_STOP: (_signal_drive(signal.SIGSTOP), _signal_drive(signal.SIGCONT)),
+    FaultKind.DRIVE_OLDER: (_take_snapshot, _restore_snapshot),
+    FaultKind.KILL_WORKER: (_each(_kill_worker), lambda _w, _f: None),
 }
 _DRIVE_OK = _each_drive(lambda w, n, d, _: w.lab.drives.ok(n, d))
 _STOPPED = (
@@ -156,55 +156,55 @@ _STOPPED = (
     _each(lambda w, n: w.signal(n, signal.SIGCONT)),
 )
 _KILLED = (lambda w, f: w.poweroff(*f.nodes), _each(lambda w, n: w.poweron(n)))
-ACTIONS: Mapping[type[Any], Mapping[Kind, tuple[Action, Action]]] = {
+ACTIONS: Mapping[type[Any], Mapping[FaultKind, tuple[Action, Action]]] = {
     LoopbackEnvironment: {
         **_COMMON,
-        Kind.KILL: (_each(lambda w, n: w.kill(n)), _each(lambda w, n: w.poweron(n))),
-        Kind.FREEZE: _STOPPED,
+        FaultKind.KILL: (_each(lambda w, n: w.kill(n)), _each(lambda w, n: w.poweron(n))),
+        FaultKind.FREEZE: _STOPPED,
     },
     RunningDevCluster: {
-        Kind.KILL: _KILLED,
-        Kind.FREEZE: _STOPPED,
-        Kind.DRIVE_STOP: _COMMON[Kind.DRIVE_STOP],
+        FaultKind.KILL: _KILLED,
+        FaultKind.FREEZE: _STOPPED,
+        FaultKind.DRIVE_STOP: _COMMON[FaultKind.DRIVE_STOP],
     },
     ComposeCluster: {
-        Kind.KILL: _KILLED,
-        Kind.FREEZE: (_each(lambda w, n: w.pause(n)), _each(lambda w, n: w.unpause(n))),
+        FaultKind.KILL: _KILLED,
+        FaultKind.FREEZE: (_each(lambda w, n: w.pause(n)), _each(lambda w, n: w.unpause(n))),
     },
     LabEnvironment: {
         **_COMMON,
-        Kind.KILL: (_each(lambda w, n: w.lab.kill(n)), _each(lambda w, n: w.lab.start(n))),
-        Kind.FREEZE: (_each(lambda w, n: w.lab.hang(n)), _each(lambda w, n: w.lab.resume(n))),
-        Kind.FREEZE_HOST: (
+        FaultKind.KILL: (_each(lambda w, n: w.lab.kill(n)), _each(lambda w, n: w.lab.start(n))),
+        FaultKind.FREEZE: (_each(lambda w, n: w.lab.hang(n)), _each(lambda w, n: w.lab.resume(n))),
+        FaultKind.FREEZE_HOST: (
             _each(lambda w, n: w.lab.hang(n, host=True)),
             _each(lambda w, n: w.lab.resume(n)),
         ),
-        Kind.UNPLUG: (
+        FaultKind.UNPLUG: (
             _each(lambda w, n: w.lab.fabric.unplug(n)),
             _each(lambda w, n: w.lab.fabric.plug(n)),
         ),
-        Kind.MUTE: (_each(_mute), lambda w, _: w.lab.fabric.heal()),
-        Kind.SLOW_LINK: (
+        FaultKind.MUTE: (_each(_mute), lambda w, _: w.lab.fabric.heal()),
+        FaultKind.SLOW_LINK: (
             lambda w, f: [
                 w.lab.fabric.slow(n, delay=f.delay_ms, loss=f.loss_percent) for n in f.nodes
             ],
             _each(lambda w, n: w.lab.fabric.unslow(n)),
         ),
-        Kind.DRIVE_HANG: (_each_drive(lambda w, n, d, _: w.lab.drives.hang(n, d)), _DRIVE_OK),
-        Kind.DRIVE_FAIL: (_each_drive(lambda w, n, d, _: w.lab.drives.fail(n, d)), _DRIVE_OK),
-        Kind.DRIVE_SLOW: (
+        FaultKind.DRIVE_HANG: (_each_drive(lambda w, n, d, _: w.lab.drives.hang(n, d)), _DRIVE_OK),
+        FaultKind.DRIVE_FAIL: (_each_drive(lambda w, n, d, _: w.lab.drives.fail(n, d)), _DRIVE_OK),
+        FaultKind.DRIVE_SLOW: (
             _each_drive(lambda w, n, d, f: w.lab.drives.slow(n, d, ms=f.delay_ms)),
             _DRIVE_OK,
         ),
-        Kind.DRIVE_FULL: (
+        FaultKind.DRIVE_FULL: (
             _each_drive(lambda w, n, d, _: w.lab.drives.full(n, d, leave=4 * MIB)),
             _each_drive(lambda w, n, d, _: w.lab.drives.free(n, d)),
         ),
-        Kind.DRIVE_READONLY: (
+        FaultKind.DRIVE_READONLY: (
             _each_drive(lambda w, n, d, _: w.lab.drives.readonly(n, d)),
             _each_drive(_end_readonly),
         ),
-        Kind.DRIVE_REPLACE: (
+        FaultKind.DRIVE_REPLACE: (
             _each_drive(lambda w, n, d, _: w.lab.drives.replace(n, d)),
             lambda _w, _f: None,
         ),
@@ -212,7 +212,7 @@ ACTIONS: Mapping[type[Any], Mapping[Kind, tuple[Action, Action]]] = {
 }
 
 
-def unsupported_faults(world: type[Any], faults: Sequence[Fault]) -> list[Kind]:
+def unsupported_faults(world: type[Any], faults: Sequence[Fault]) -> list[FaultKind]:
     """Returns the fault types among `faults` that this environment does not support."""
     return sorted({fault.kind for fault in faults} - ACTIONS[world].keys())
 

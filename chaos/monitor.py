@@ -16,7 +16,7 @@ METRICS_INTERVAL_S = 0.2
 CONSOLE_INTERVAL_S = 0.7
 
 
-class Tolerance(NamedTuple):
+class FailureTolerance(NamedTuple):
     """How many more drives can fail before reads and writes do: the minimum over all sets and polled nodes."""
 
     at: float
@@ -29,7 +29,7 @@ class ClusterMonitor:
 
     def __init__(self, world: ClusterEnvironment, survivors: Sequence[int]) -> None:
         self._world, self._survivors = world, survivors
-        self.margins: list[Tolerance] = []
+        self.margins: list[FailureTolerance] = []
         self.console_s: list[float] = []
         self.login_s: list[float] = []
         # For each (node, peer name), the times at which all its breakers for that peer became open.
@@ -78,7 +78,7 @@ class ClusterMonitor:
                 self._note_breakers(node, text)
             if tolerances["read"] and tolerances["write"]:
                 reads, writes = (int(min(found)) for found in tolerances.values())
-                self.margins.append(Tolerance(time.monotonic(), reads, writes))
+                self.margins.append(FailureTolerance(time.monotonic(), reads, writes))
 
     def _note_breakers(self, node: int, text: str) -> None:
         states: dict[str, set[float]] = {}

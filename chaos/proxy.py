@@ -31,7 +31,7 @@ class Route:
 
 
 @dataclass(slots=True, eq=False)
-class Side:
+class ProxySocket:
     """One socket of a proxied connection, with its pending output and shutdown state."""
 
     sock: socket.socket
@@ -42,14 +42,14 @@ class Side:
 
 
 @dataclass(slots=True, eq=False)
-class Link:
+class ProxiedConnection:
     route: Route
-    client: Side
-    server: Side
+    client: ProxySocket
+    server: ProxySocket
     client_port: int
     frozen: set[int] = field(default_factory=set)  # the powered-off nodes that it belongs to
 
-    def other(self, side: Side) -> Side:
+    def other(self, side: ProxySocket) -> ProxySocket:
         return self.server if side is self.client else self.client
 
 
@@ -59,7 +59,7 @@ class Proxy:
     def __init__(self) -> None:
         self._selector = selectors.DefaultSelector()
         self._routes: list[Route] = []
-        self._links: set[Link] = set()
+        self._links: set[ProxiedConnection] = set()
         self._offline: set[int] = set()
         self._inbox: list[Callable[[], None]] = []
         self._mutex = threading.Lock()
@@ -164,7 +164,9 @@ class Proxy:
         for each in (sock, onward):
             each.setblocking(False)
             each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        link = Link(route, Side(sock), Side(onward, ready=False), address[1])
+        link = ProxiedConnection(
+            route, ProxySocket(sock), ProxySocket(onward, ready=False), address[1]
+        )
         self._links.add(link)
         if route.node in self._offline:
             link.frozen.add(route.node)
@@ -172,7 +174,7 @@ class Proxy:
         onward.connect_ex(route.target)
         self._watch(link)
 
-    def _watch(self, link: Link) -> None:
+    def _watch(self, link: ProxiedConnection) -> None:
         """Registers each socket for exactly the events that it can handle now."""
         if link.frozen or link not in self._links:
             return
@@ -189,7 +191,7 @@ class Proxy:
             elif not known and events:
                 self._selector.register(side.sock, events, (link, side))
 
-    def _serve(self, link: Link, side: Side, events: int) -> None:
+    def _serve(self, link: ProxiedConnection, side: ProxySocket, events: int) -> None:
         if link.frozen or link not in self._links:
             return
         try:
@@ -211,7 +213,7 @@ class Proxy:
         else:
             self._drop(link, reset=False)
 
-    def _receive(self, link: Link, side: Side) -> None:
+    def _receive(self, link: ProxiedConnection, side: ProxySocket) -> None:
         data = side.sock.recv(CHUNK)
         other = link.other(side)
         if data:
@@ -221,7 +223,7 @@ class Proxy:
             other.closing = True
 
     @staticmethod
-    def _flush(side: Side) -> None:
+    def _flush(side: ProxySocket) -> None:
         if side.out and side.ready:
             with contextlib.suppress(BlockingIOError):
                 sent = side.sock.send(side.out)
@@ -230,16 +232,16 @@ class Proxy:
             side.closing = False
             side.sock.shutdown(socket.SHUT_WR)
 
-    def _forget(self, link: Link) -> None:
+    def _forget(self, link: ProxiedConnection) -> None:
         for side in (link.client, link.server):
             if self._selector.get_map().get(side.sock.fileno()):
                 self._selector.unregister(side.sock)
 
-    def _freeze(self, link: Link, node: int) -> None:
+    def _freeze(self, link: ProxiedConnection, node: int) -> None:
         link.frozen.add(node)
         self._forget(link)
 
-    def _drop(self, link: Link, *, reset: bool) -> None:
+    def _drop(self, link: ProxiedConnection, *, reset: bool) -> None:
         self._forget(link)
         self._links.discard(link)
         for side in (link.client, link.server):

@@ -17,7 +17,7 @@ from chaos.faults import UNREACHABLE_FAULTS
 from chaos.injector import FaultInjector
 from chaos.lab import LabError
 from chaos.measurements import MANDATORY_LIMITS, MEASUREMENTS, measure_operations
-from chaos.monitor import ClusterMonitor, Tolerance
+from chaos.monitor import ClusterMonitor, FailureTolerance
 from chaos.observer import CLOSED, wait_for
 from chaos.scenario import Load, Scenario, Upload
 
@@ -243,7 +243,7 @@ class ScenarioRunner:
                 )
 
 
-def _format_tolerance(margins: list[Tolerance]) -> str:
+def _format_tolerance(margins: list[FailureTolerance]) -> str:
     """Formats the read tolerance: "none" if reads fail, and with "ro" if writes are rejected."""
     if not margins:
         return "?"

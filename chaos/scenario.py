@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from chaos.faults import DRIVE_FAULTS, FAULTS, NODE_FAULTS, Fault, Kind
+from chaos.faults import DRIVE_FAULTS, FAULTS, NODE_FAULTS, Fault, FaultKind
 from chaos.measurements import MEASUREMENTS
 
 SHIPPED = Path(__file__).with_name("scenarios")
@@ -67,7 +67,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     @property
     def wants_workers(self) -> bool:
         """Returns whether the nodes must run with several workers."""
-        return any(fault.kind is Kind.KILL_WORKER for fault in self.fault)
+        return any(fault.kind is FaultKind.KILL_WORKER for fault in self.fault)
 
     @property
     def survivors(self) -> list[int]:

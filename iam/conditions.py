@@ -88,7 +88,7 @@ def _ignoring_case(values: Sequence[str], variables: bool) -> Test:
         return lambda value, context: _any_pattern(patterns, value.casefold(), context)
 
     def test(value: str, context: Context) -> bool | None:
-        return _any_pattern(patterns, value.casefold(), _Folded(context))
+        return _any_pattern(patterns, value.casefold(), _CaseFoldedContext(context))
 
     return test
 
@@ -101,7 +101,7 @@ def _folded(token: Token) -> Token:
     return token
 
 
-class _Folded(Context):
+class _CaseFoldedContext(Context):
     """A context with case-folded values, for variables in a case-insensitive comparison."""
 
     __slots__ = ("_inner",)

@@ -147,14 +147,14 @@ def parse(
 # ---- JSON ---------------------------------------------------------------------------------------
 
 
-class _Number(str):
+class _NumberLiteral(str):
     """A JSON number in its original spelling, so that conditions compare "1.0" as written."""
 
     __slots__ = ()
 
 
 def _is_text(value: object) -> TypeGuard[str]:
-    return isinstance(value, str) and not isinstance(value, _Number)
+    return isinstance(value, str) and not isinstance(value, _NumberLiteral)
 
 
 def _decode(source: bytes | str) -> str:
@@ -173,8 +173,8 @@ def _load(text: str) -> object:
         return json.loads(
             text,
             object_pairs_hook=_without_duplicates,
-            parse_int=_Number,
-            parse_float=_Number,
+            parse_int=_NumberLiteral,
+            parse_float=_NumberLiteral,
             parse_constant=_no_constant,
         )
     except RecursionError:

@@ -29,18 +29,20 @@ _SINCE_3 = ("policy", "expires_s", "title", "description")  # of access keys
 _DEFAULTS = ("/", (), "", 1)
 
 
-class _Stored(msgspec.Struct, frozen=True, kw_only=True):
+class _StoredDirectory(msgspec.Struct, frozen=True, kw_only=True):
     format: int
     directory: msgspec.Raw
 
 
-class _StoredOut(msgspec.Struct, frozen=True, kw_only=True):
+class _DirectoryToStore(msgspec.Struct, frozen=True, kw_only=True):
     format: int
     directory: Directory
 
 
 def encode(directory: Directory) -> bytes:
-    return msgspec.msgpack.encode(_StoredOut(format=format_of(directory), directory=directory))
+    return msgspec.msgpack.encode(
+        _DirectoryToStore(format=format_of(directory), directory=directory)
+    )
 
 
 def format_of(directory: Directory) -> int:
@@ -83,7 +85,7 @@ def _has_new_keys(directory: Directory) -> bool:
 def decode(raw: bytes) -> Directory:
     """Decodes and validates a stored directory. Raises CorruptDirectory."""
     try:
-        stored = msgspec.msgpack.decode(raw, type=_Stored)
+        stored = msgspec.msgpack.decode(raw, type=_StoredDirectory)
         if stored.format not in _READ:
             raise CorruptDirectory(
                 f"the identity data has format {stored.format}; this version reads up to {FORMAT}"

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from .drives import Drives
-from .fabric import Fabric
+from .network import LabNetwork
 from .state import HERE, LabContext, State, operation
 from .system import (
     LabError,
@@ -91,7 +91,7 @@ class Lab:
             cwd=cwd,
         )
         self.context = LabContext(name, state)
-        self.fabric, self.drives = Fabric(self.context), Drives(self.context)
+        self.fabric, self.drives = LabNetwork(self.context), Drives(self.context)
         self.keep, self.autostart = keep, autostart
         self._reaper: subprocess.Popen[bytes] | None = None
 

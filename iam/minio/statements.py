@@ -65,7 +65,7 @@ class MinioStatement:
         self._denies_all = (
             not (self._allow or self._not_action or self._anonymous_only) and "*" in actions
         )
-        self._resources = tuple(map(_Text, statement.resources))
+        self._resources = tuple(map(_PatternWithVariables, statement.resources))
         self._conditions = tuple(map(_Condition, statement.conditions))
         texts = (*self._resources, *(v for each in self._conditions for v in each.values))
         self._keys = frozenset(each.key for each in self._conditions).union(
@@ -162,7 +162,7 @@ def _matcher(pieces: tuple[tuple[str, bool], ...]) -> Matcher:
     return glob(tokens)
 
 
-class _Text:
+class _PatternWithVariables:
     """A resource or a condition value. A variable without a value stays as it is written."""
 
     def __init__(self, text: str) -> None:
@@ -198,7 +198,7 @@ class _Condition:
         if self._operator == "BinaryEquals":
             texts = tuple(base64.b64decode(each).decode(errors="replace") for each in texts)
         is_text = operator.startswith(("String", "Binary"))
-        self.values = tuple(map(_Text, texts)) if is_text else ()
+        self.values = tuple(map(_PatternWithVariables, texts)) if is_text else ()
         self._compiled = compile_condition(
             condition.operator, condition.key, condition.values, variables=False
         )
@@ -212,7 +212,7 @@ class _Condition:
         found = [any(self._fits(text, each, values) for text in self.values) for each in given]
         return (all(found) if self._for_all else any(found)) is not ("Not" in self._operator)
 
-    def _fits(self, text: _Text, given: str, values: Context) -> bool:
+    def _fits(self, text: _PatternWithVariables, given: str, values: Context) -> bool:
         if self._operator.endswith("Like"):
             return text.matches(given, values)
         if self._operator.endswith("IgnoreCase"):

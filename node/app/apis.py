@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Protocol
 from node.app.engine import Engine
 from node.app.host import Host
 from node.app.machine import App
-from node.guard.memory import MemoryPlan
+from node.guard.memory_budget import MemoryBudget
 from node.iam_api.api import QueryApi
 from node.iam_api.local_client import LocalIamClient
 from node.identity.openid import TokenVerifier
@@ -30,7 +30,7 @@ class ApiHost(Host, Protocol):
     issuers: TokenVerifier
 
     @property
-    def memory(self) -> MemoryPlan: ...
+    def memory(self) -> MemoryBudget: ...
     def ready_engine(self, *, explain: bool = False) -> Engine: ...
 
 

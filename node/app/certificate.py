@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 
-from node.app.machine import OwnedCpu, PeerServer
+from node.app.machine import ClosableCpuPool, PeerServer
 from node.errors import ConfigError
 from node.limits import CERTIFICATE_CHECK_INTERVAL_S
 from node.observe.log import Log
 from node.observe.metrics import Metrics
-from node.rpc.client import Peers
+from node.rpc.client import PeerClient
 from node.runtime.ports import Clock
 from node.runtime.tls import Certificates
 from node.runtime.tls_diagnosis import fault_between, own_fault
@@ -25,9 +25,9 @@ class CertificateMonitor:
         certificates: Certificates,
         me: str,
         server: PeerServer,
-        peers: Peers,
+        peers: PeerClient,
         *,
-        cpu: OwnedCpu,
+        cpu: ClosableCpuPool,
         clock: Clock,
         metrics: Metrics,
         log: Log,

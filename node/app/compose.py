@@ -22,22 +22,22 @@ from node.app.jobs import jobs
 from node.app.machine import App, Machine, WebServer, system_machine
 from node.app.peer_sync import sync_with_peers
 from node.app.workers.environment import WorkerEnvironment
-from node.app.workers.heartbeats import ForwardingHeartbeats
+from node.app.workers.heartbeats import ForwardingHeartbeatSender
 from node.app.workers.supervisor import NO_REVISION, Supervisor
 from node.cluster.bootstrap import Bootstrap
-from node.cluster.drive_access import ClusterDriveAccess, Handshake
-from node.cluster.membership import Membership, Status
+from node.cluster.bootstrap_rpc import ClusterDriveAccess, Handshake
+from node.cluster.membership import Membership, PeerStatus
 from node.cluster.pools import LEVEL, LISTED
 from node.cluster.topology import build_topology
 from node.config.settings import Settings
 from node.config.volumes import digest_of
-from node.console.loading import LazyConsole
-from node.drives.boot import DriveProbe
+from node.console.lazy_loading import LazyConsole
 from node.drives.format import Format, FormatError
 from node.drives.gate import DriveGate, DriveService, DriveState, LocalDrive
+from node.drives.startup_classification import DriveProbe
 from node.errors import CannotListen, HoldfastError, Unavailable
 from node.guard.guard import Guard
-from node.guard.memory import divide
+from node.guard.memory_budget import divide
 from node.identity.openid import TokenVerifier
 from node.limits import (
     DRAIN_S,
@@ -50,11 +50,11 @@ from node.observe.health import Health, Snapshot
 from node.observe.history import History
 from node.observe.log import get_logger, request_id
 from node.observe.metrics import Metrics
-from node.observe.recent import RingBuffer, TracedRequest
+from node.observe.ring_buffers import RingBuffer, TracedRequest
 from node.peer_api.inbound import Handler, Inbound, PeerContext
 from node.quorum.epoch_cache import EpochCache
 from node.rpc.auth import ClusterKeys, IncarnationTable
-from node.rpc.client import LinkFailure, Peers
+from node.rpc.client import LinkFailure, PeerClient
 from node.rpc.link import Identity as LinkIdentity
 from node.rpc.methods import Method
 from node.runtime.drive_client import DriveSettings
@@ -164,10 +164,10 @@ class Node:
             self.epochs = supervisor.epochs
             self.notify_bucket_change = supervisor.notify_bucket_change
             self.notify_identity_change = supervisor.notify_identity_change
-            heartbeats = ForwardingHeartbeats(heartbeats, supervisor.on_heartbeat)
+            heartbeats = ForwardingHeartbeatSender(heartbeats, supervisor.on_heartbeat)
         self.metrics.process.memory(self._used_bytes, settings.memory_limit_bytes)
         self.metrics.process.workers_serving(int(self.supervisor is None))
-        self.peers = Peers(
+        self.peers = PeerClient(
             me=me,
             peers=others,
             wire=machine.wire,
@@ -407,12 +407,12 @@ class Node:
         if self.engine is not None:
             self.engine.adopt(build_topology(self.settings, cluster), drives)
 
-    def on_member(self, peer: str, old: Status, new: Status) -> None:
-        log = self.log.info if new is Status.UP else self.log.warning
+    def on_member(self, peer: str, old: PeerStatus, new: PeerStatus) -> None:
+        log = self.log.info if new is PeerStatus.UP else self.log.warning
         log("peer state changed", peer=peer, before=str(old), now=str(new))
-        if new is Status.DEAD:
+        if new is PeerStatus.DEAD:
             self.inbound.drop(peer)
-        elif new is Status.UP:
+        elif new is PeerStatus.UP:
             self.inbound.superseded(peer)
 
     def on_drive(self, drive: LocalDrive) -> None:

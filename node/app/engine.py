@@ -27,7 +27,7 @@ from node.buckets.usage import Recounter
 from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
 from node.cluster.rollback_check import RollbackCheck
 from node.cluster.topology import Topology
-from node.drives.boot import DriveProbe
+from node.drives.startup_classification import DriveProbe
 from node.errors import TargetFailed
 from node.identity.drive_copies import DriveCopies
 from node.identity.kms.keys import VaultKeys
@@ -49,8 +49,7 @@ from node.peer_api.identity_broadcast import PeerAndWorkerBroadcast, PeerBroadca
 from node.peer_api.inbound import Handler, PeerContext
 from node.peer_api.storage import StorageHandlers
 from node.protocol.record import Record
-from node.quorum.fan_out import FanOut
-from node.quorum.sets import (
+from node.quorum.erasure_sets import (
     CLIENTS,
     DRIVES_AVOIDED,
     DRIVES_ONLINE,
@@ -58,7 +57,8 @@ from node.quorum.sets import (
     VIEW,
     SetMember,
 )
-from node.repair.resolve import Resolver
+from node.quorum.fan_out import FanOut
+from node.repair.in_doubt_resolver import InDoubtResolver
 from node.repair.scrub import Scrubber
 from node.repair.tombstone_collector import TombstoneCollector
 from node.rpc.methods import Method
@@ -128,7 +128,7 @@ class Engine:
         self.repairs, self.census, self.completion_check = build_repair(node, path, pause, throttle)
         self.rebuilder, self.rollback_recovery = build_rebuild(node, path, pause, throttle)
         self.rebalancer = build_rebalancer(node, path, pause, throttle)
-        self.resolver = Resolver(cluster, node.gate, path.repairer, node.metrics.repair)
+        self.resolver = InDoubtResolver(cluster, node.gate, path.repairer, node.metrics.repair)
         self.collector = TombstoneCollector(
             cluster,
             node.gate,

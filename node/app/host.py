@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
-from node.app.machine import Machine, OwnedCpu
-from node.cluster.drive_access import ClusterDriveAccess
+from node.app.machine import ClosableCpuPool, Machine
+from node.cluster.bootstrap_rpc import ClusterDriveAccess
 from node.quorum.epoch_cache import EpochCache
 from node.runtime.arena import Arena
 from node.runtime.ports import Rng
@@ -19,7 +19,7 @@ class Host(ports.Node, Protocol):
 
     machine: Machine
     rng: Rng
-    cpu: OwnedCpu
+    cpu: ClosableCpuPool
     arena: Arena
     drives: ClusterDriveAccess
     facts: StatusExchange

@@ -14,8 +14,8 @@ from node.http.server import HttpServer
 from node.runtime.arena import Arena
 from node.runtime.drive_client import DriveProcess, DriveSettings
 from node.runtime.grpc_wire import GrpcHeartbeatSender, GrpcServer, GrpcWire
-from node.runtime.http import HttpClient, HttpResponse, fetch, post
-from node.runtime.memory import used_bytes
+from node.runtime.http_client import HttpClient, HttpResponse, fetch, post
+from node.runtime.memory_usage import used_bytes
 from node.runtime.mounts import may_be_taken
 from node.runtime.ports import Clock, HeartbeatSender, Rng, Wire, WireStream
 from node.runtime.smart import expects_to_fail
@@ -26,7 +26,7 @@ from node.s3.errors import refusal
 T = TypeVar("T")
 
 
-class OwnedCpu(Protocol):
+class ClosableCpuPool(Protocol):
     """A thread pool for CPU-bound work that can be closed."""
 
     async def run(self, work: Callable[..., T], *arguments: object) -> T: ...
@@ -72,7 +72,7 @@ class Machine:
 
     clock: Clock
     rng: Rng
-    cpu: OwnedCpu
+    cpu: ClosableCpuPool
     wire: Wire
     heartbeats: HeartbeatSender
     drive: Callable[[str, Arena, DriveSettings], DriveService]

@@ -27,9 +27,9 @@ from node.app.runner import Job
 from node.app.workers import messages
 from node.app.workers.channel import MessageChannel
 from node.app.workers.environment import Handlers
-from node.app.workers.messages import Subject
+from node.app.workers.messages import MessageType
 from node.app.workers.relay import Relay
-from node.app.workers.shared_epochs import SharedEpochCache
+from node.app.workers.shared_epoch_cache import SharedEpochCache
 from node.app.workers.supervisor import NO_REVISION
 from node.cluster.lock_server import LockServer
 from node.cluster.pools import LEVEL
@@ -70,7 +70,7 @@ class Worker(Node):
         self,
         settings: Settings,
         machine: Machine,
-        start: messages.Start,
+        start: messages.StartWorker,
         connect: Callable[[Handlers], Awaitable[MessageChannel]],
         pid: int,
     ) -> None:
@@ -106,15 +106,15 @@ class Worker(Node):
     async def _notify_main_process(self, notice: bytes, deadline: float) -> None:
         with contextlib.suppress(TimeoutError):  # treated like an unresponsive peer
             async with asyncio.timeout(deadline - self.clock.monotonic()):
-                await self.request(Subject.BUCKET, notice)
+                await self.request(MessageType.BUCKET, notice)
 
     def _handlers_of_main(self) -> Handlers:
         return {
-            Subject.STATE: self._on_update,
-            Subject.FORMAT: self._on_format_update,
-            Subject.IDENTITY: self._on_identity,
-            Subject.BUCKET: self._on_bucket,
-            Subject.STOP: self._on_stop,
+            MessageType.STATE: self._on_update,
+            MessageType.FORMAT: self._on_format_update,
+            MessageType.IDENTITY: self._on_identity,
+            MessageType.BUCKET: self._on_bucket,
+            MessageType.STOP: self._on_stop,
         }
 
     def _on_update(self, payload: bytes) -> bytes:
@@ -132,7 +132,7 @@ class Worker(Node):
         for set_index, key, epoch, is_object in update.written:
             self.epochs.observe_commit(set_index, key, epoch, is_object=is_object)
         if written := self._written.take():
-            self.notify(Subject.WROTE, messages.encode(written))
+            self.notify(MessageType.WROTE, messages.encode(written))
         return b""
 
     def _on_format_update(self, payload: bytes) -> bytes:
@@ -220,7 +220,7 @@ class Worker(Node):
         lines, self._lines_at = recent.page(self._lines_at, _every, RECENT_LOG_LINES)
         requests, self._requests_at = self.trace.page(self._requests_at, _every, RECENT_REQUESTS)
         kept = -(-RECENT_REQUESTS // self.settings.workers)  # this worker's share of the trace
-        report = messages.Report(
+        report = messages.WorkerReport(
             pid=self._pid,
             serving=engine is not None,
             running=running,
@@ -234,7 +234,7 @@ class Worker(Node):
             requests=requests[-kept:],
         )
         self._took.clear()
-        self.notify(Subject.REPORT, messages.encode(report))
+        self.notify(MessageType.REPORT, messages.encode(report))
 
     def _audit_log(self) -> AuditSink | None:
         return None if self.settings.audit is None else ForwardedAuditLog(self)
@@ -260,7 +260,7 @@ class ForwardedAuditLog:
         return self._worker.audit_full
 
     def note(self, line: bytes) -> None:
-        self._worker.notify(Subject.AUDIT, line)
+        self._worker.notify(MessageType.AUDIT, line)
 
     async def run(self) -> None:
         pass
@@ -288,12 +288,12 @@ class ForwardedLockServer(LockServer):
 
     def answer(self, data: bytes) -> asyncio.Future[Reply]:
         found: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
-        pending = self._worker.request(Subject.LOCK, data)
+        pending = self._worker.request(MessageType.LOCK, data)
         pending.add_done_callback(lambda done: _pass_on(done, found))
         return found
 
     def notify_encoded(self, data: bytes) -> None:
-        self._worker.notify(Subject.LOCK, data)
+        self._worker.notify(MessageType.LOCK, data)
 
 
 def _pass_on(done: asyncio.Future[bytes], found: asyncio.Future[Reply]) -> None:

@@ -17,20 +17,20 @@ from node.app.machine import Machine, system_machine
 from node.app.worker import Worker
 from node.app.workers import messages
 from node.app.workers.channel import SocketChannel
-from node.app.workers.heartbeats import NoHeartbeats
+from node.app.workers.heartbeats import NullHeartbeatSender
 from node.config.settings import Settings
 from node.errors import HoldfastError
 from node.http.server import HttpServer
 from node.limits import DRAIN_S
 from node.observe.log import configure, get_logger
 from node.runtime.arena import Arena
-from node.runtime.drive_client import SharedDrive
+from node.runtime.drive_client import WorkerDriveClient
 from node.runtime.shutdown import exit_process
 from node.runtime.system import freeze_gc, prepare_memory
 from node.s3.errors import refusal
 
 
-class NoPeers:
+class NullPeerServer:
     """Implements `PeerServer` without listening, because peers connect to the main process."""
 
     async def start(self, _host: str, port: int) -> int:
@@ -50,7 +50,7 @@ def serve(settings: Settings, message: bytes, descriptors: list[int]) -> None:
     configure(settings.log_level, node=settings.node)
     start = messages.decode_start(message)
     connection, drive_socket, listener = (socket.socket(fileno=each) for each in descriptors[:3])
-    drives = [SharedDrive(path) for path in settings.local_paths]
+    drives = [WorkerDriveClient(path) for path in settings.local_paths]
 
     async def live() -> None:
         machine = _machine(settings, start, drives, listener, descriptors[3])
@@ -91,8 +91,8 @@ def serve(settings: Settings, message: bytes, descriptors: list[int]) -> None:
 
 def _machine(
     settings: Settings,
-    start: messages.Start,
-    drives: list[SharedDrive],
+    start: messages.StartWorker,
+    drives: list[WorkerDriveClient],
     listener: socket.socket,
     arena: int,
 ) -> Machine:
@@ -101,9 +101,9 @@ def _machine(
     for_clients = None if system.certificates is None else system.certificates.context
     return replace(
         system,
-        heartbeats=NoHeartbeats(),
+        heartbeats=NullHeartbeatSender(),
         drive=lambda path, _arena, _settings: drives[settings.local_paths.index(path)],
-        peer_server=lambda _accept, _beat: NoPeers(),
+        peer_server=lambda _accept, _beat: NullPeerServer(),
         web_server=lambda app, host, port: HttpServer(
             app, host, port, refusal=refusal, tls=for_clients, listener=listener
         ),
@@ -111,7 +111,7 @@ def _machine(
     )
 
 
-def _take_connection(drive_socket: socket.socket, drives: list[SharedDrive]) -> None:
+def _take_connection(drive_socket: socket.socket, drives: list[WorkerDriveClient]) -> None:
     """Receives a connection to a drive process that has just started."""
     try:
         data, descriptors, _, _ = socket.recv_fds(drive_socket, 2, 1)

@@ -32,7 +32,7 @@ class PartitionDateSource(StrEnum):
     DELIVERY = "DeliveryTime"
 
 
-class Target(msgspec.Struct, frozen=True, omit_defaults=True):
+class LogDestination(msgspec.Struct, frozen=True, omit_defaults=True):
     """The destination of a bucket's access log. `dates` is None if names are not partitioned."""
 
     bucket: str
@@ -41,10 +41,10 @@ class Target(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 _encoder = msgspec.json.Encoder()
-_decoder = msgspec.json.Decoder(Target)
+_decoder = msgspec.json.Decoder(LogDestination)
 
 
-def target_setting(target: Target | None) -> str:
+def target_setting(target: LogDestination | None) -> str:
     return "" if target is None else _encoder.encode(target).decode()
 
 
@@ -52,7 +52,7 @@ Put = Callable[
     [str, str, str, bytes, float], Awaitable[object]
 ]  # owner, bucket, key, data, deadline
 # The owner (a bucket's may change), the target, and the day of the requests if names include it.
-_Destination = tuple[str, Target, str]
+_Destination = tuple[str, LogDestination, str]
 
 
 @dataclass(slots=True)
@@ -124,7 +124,7 @@ class AccessLog:
         if not waiting.lines:
             del self._waiting[place]
 
-    def _name(self, target: Target, day: str) -> str:
+    def _name(self, target: LogDestination, day: str) -> str:
         """Returns an object name in the AWS format: a timestamp and a unique suffix."""
         moment = self._time("%Y-%m-%d-%H-%M-%S")
         if target.dates is PartitionDateSource.EVENT:

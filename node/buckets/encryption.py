@@ -228,7 +228,7 @@ def completed(upload: Record, parts: Iterable[Record]) -> dict[str, str]:
     return {**key_metadata(upload), SEALS: _text(seals)}
 
 
-class DecryptedReading:
+class DecryptingReader:
     """Wraps a `Reading` of ciphertext and yields the plaintext."""
 
     def __init__(self, sealed: ObjectReader, key: ObjectKey) -> None:

@@ -12,15 +12,15 @@ import asyncio
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
-from node.buckets.scan_round import ScanRound
+from node.buckets.quorum_listing import QuorumPageFetch
 from node.errors import QuorumLost
 from node.limits import MAX_LIST_KEYS
 from node.model.listings import ListedObject, Listing
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Kind
+from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.lookup import Lookup
-from node.quorum.sets import Cluster, SetView
 
 _GROUP = 0  # entry kind of a common prefix (a "group")
 _FEW = 100  # smaller pages are requested from all drives, saving a round
@@ -228,7 +228,7 @@ class Lister:
         self, view: SetView, scan: drive_ops.Scan, only: Slots | None, deadline: float
     ) -> _SetListing:
         drives = frozenset(range(view.n) if only is None else only[view.index])
-        scanned = ScanRound(self._cluster, view, scan, drives, deadline)
+        scanned = QuorumPageFetch(self._cluster, view, scan, drives, deadline)
         if scan.limit > _FEW:
             await scanned.first_page()
         await scanned.others()

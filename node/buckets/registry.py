@@ -18,9 +18,9 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
-from node.buckets.documents import Document, DocumentConflict, Documents
 from node.buckets.listing import Slots
-from node.cluster.membership import Status
+from node.buckets.system_documents import Document, DocumentConflict, Documents
+from node.cluster.membership import PeerStatus
 from node.errors import (
     BucketAlreadyExists,
     BucketNotEmpty,
@@ -42,8 +42,8 @@ from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.quorum.coordinator import Coordinator, RecordFactory
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView, replies
 from node.quorum.fan_out import FanOut
-from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView, replies
 from node.rpc.methods import Method
 
 BUCKET_NOTIFY_RETRY_S = 0.1
@@ -52,7 +52,7 @@ _PREFIX = "buckets/"
 RENEWALS = 2  # refreshes of a stale bucket per write
 
 
-class _Stored(msgspec.Struct):
+class _StoredBucket(msgspec.Struct):
     name: str
     created_s: float
     owner: str
@@ -64,7 +64,7 @@ class _Stored(msgspec.Struct):
 _OLD = float("-inf")
 _notices = msgspec.msgpack.Decoder(tuple[str, int])
 _encoder = msgspec.json.Encoder()
-_decoder = msgspec.json.Decoder(_Stored)
+_decoder = msgspec.json.Decoder(_StoredBucket)
 
 
 class BucketRegistry:
@@ -177,9 +177,9 @@ class BucketRegistry:
             if left:
                 await self._clock.sleep(BUCKET_NOTIFY_RETRY_S)
 
-    def _on_member(self, _peer: str, old: Status, _new: Status) -> None:
+    def _on_member(self, _peer: str, old: PeerStatus, _new: PeerStatus) -> None:
         """Invalidates the cache when a peer returns, because notices may have been missed in the meantime."""
-        if old is Status.DEAD:
+        if old is PeerStatus.DEAD:
             self._known = {name: (_OLD, info) for name, (_, info) in self._known.items()}
 
     def on_changed(self, _context: object, notice: bytes) -> bytes:
@@ -214,7 +214,7 @@ class BucketRegistry:
     ) -> BucketInfo:
         check_labels(name)
         now = self._clock.now()
-        stored = _Stored(name, now, owner, self._region, settings=dict(settings))
+        stored = _StoredBucket(name, now, owner, self._region, settings=dict(settings))
         try:
             document = await self._documents.write(
                 _PREFIX + name, _encoder.encode(stored), expected=0, deadline=deadline

@@ -8,16 +8,16 @@ from __future__ import annotations
 
 import msgspec
 
-from node.buckets.documents import Documents
+from node.buckets.system_documents import Documents
 
 _NAME = "config/repair.json"
 
 
-class _Stored(msgspec.Struct, frozen=True):
+class _StoredPauseState(msgspec.Struct, frozen=True):
     paused: bool = False
 
 
-_decoder = msgspec.json.Decoder(_Stored)
+_decoder = msgspec.json.Decoder(_StoredPauseState)
 
 
 class PauseSwitch:
@@ -35,7 +35,7 @@ class PauseSwitch:
 
     async def store(self, paused: bool, *, deadline: float) -> None:
         """Stores the switch durably. On Unavailable, it may or may not be stored."""
-        data = msgspec.json.encode(_Stored(paused))
+        data = msgspec.json.encode(_StoredPauseState(paused))
         await self._documents.write(_NAME, data, expected=None, deadline=deadline)
         self.set_paused(paused)
 

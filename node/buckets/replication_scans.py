@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from node.buckets.documents import Documents
+from node.buckets.system_documents import Documents
 from node.model.replication import ResyncScan
 from node.runtime.ports import Clock
 

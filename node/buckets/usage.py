@@ -22,7 +22,7 @@ from node.observe.metrics.buckets import BucketMetrics
 from node.protocol import drive_ops
 from node.protocol.drive_ops import UsageCounts
 from node.quorum.batches import call_slots
-from node.quorum.sets import Cluster, SetView
+from node.quorum.erasure_sets import Cluster, SetView
 
 USAGE_BATCH_BUCKETS = 1000  # per request
 USAGE_TIMEOUT_S = 1.0

@@ -14,7 +14,7 @@ from node.buckets.listing import Lister, decoded
 from node.model.listings import ListedVersion, VersionListing
 from node.model.versions import VERSION_PREFIX, has_id, is_source_id, public_id, sort_key_of
 from node.protocol.record import Record
-from node.quorum.sets import SYSTEM_BUCKET
+from node.quorum.erasure_sets import SYSTEM_BUCKET
 
 _BEHIND = b"\xff"  # above every byte of a key: keys are UTF-8
 

@@ -6,7 +6,7 @@ import sys
 
 from node.cli.app import app
 from node.cli.client import RequestFailed
-from node.cli.screen import escape_unsupported_characters
+from node.cli.terminal_output import escape_unsupported_characters
 from node.config.settings import InvalidConfig
 from node.errors import ConfigError
 

@@ -25,9 +25,9 @@ from node.cli.admin_requests import (
 from node.cli.heal import heal_app
 from node.cli.logs import logs, trace
 from node.cli.rewrap import rewrap, usage
-from node.cli.screen import screen, table
 from node.cli.status import print_status
 from node.cli.support import support
+from node.cli.terminal_output import screen, table
 from node.config import text_files
 from node.errors import ConfigError
 

@@ -18,8 +18,8 @@ from node.cli.admin_requests import (
     print_json,
 )
 from node.cli.archive_import import DryRun, Partial, import_archive
-from node.cli.screen import screen, table
 from node.cli.status import format_bytes
+from node.cli.terminal_output import screen, table
 from node.config.sizes import parse_size
 from node.errors import ConfigError
 

@@ -23,7 +23,7 @@ from rich.table import Table
 from chaos.running_clusters import HOLD_FILE, PERMIT_FILE
 from node.cli.client import get_status
 from node.cli.local_commands import even_sites
-from node.cli.screen import screen
+from node.cli.terminal_output import screen
 from node.config.drive_reserve import DriveReserve
 from node.config.settings import InvalidConfig, load, parse_values
 from node.config.sources import SettingValue, environment, resolve
@@ -69,7 +69,7 @@ class Credentials:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Member:
+class LocalNode:
     """One node of the local cluster."""
 
     name: str
@@ -191,7 +191,7 @@ def plan_members(
     durability: str | None,
     environ: Mapping[str, str],
     sites: int = 1,
-) -> tuple[Member, ...]:
+) -> tuple[LocalNode, ...]:
     """Returns the nodes with their environments. Validates the shared configuration by loading the first node's."""
     ports = [base_port + _PORTS_PER_NODE * index for index in range(nodes)]
     marks = [f"{site}=" for site in even_sites(nodes, sites)] or [""] * nodes
@@ -228,7 +228,7 @@ def plan_members(
             "HOLDFAST_PEER_LISTEN": f"127.0.0.1:{port + 2}",
         }
         members.append(
-            Member(
+            LocalNode(
                 name=f"node{index}",
                 directory=directory / f"node{index}",
                 environment=shared | own,
@@ -326,7 +326,7 @@ def taken_ports(base_port: int, nodes: int) -> list[str]:
     return taken
 
 
-def _permit(members: tuple[Member, ...], credentials: Credentials) -> str:
+def _permit(members: tuple[LocalNode, ...], credentials: Credentials) -> str:
     """Returns the connection details for `holdfast chaos`. The existence of their file permits fault injection."""
     nodes = [
         {"s3": m.s3, "console": m.console, "peer": m.environment["HOLDFAST_NODE"]} for m in members
@@ -355,7 +355,7 @@ class LocalCluster:
 
     def __init__(
         self,
-        members: tuple[Member, ...],
+        members: tuple[LocalNode, ...],
         credentials: Credentials,
         command: tuple[str, ...] = NODE_COMMAND,
         auto_restart: bool = False,  # restart a node that exits, unless `holdfast chaos` keeps it down
@@ -404,7 +404,7 @@ class LocalCluster:
         finally:
             await self._stop_all()
 
-    async def _spawn(self, member: Member) -> None:
+    async def _spawn(self, member: LocalNode) -> None:
         with member.log.open("ab") as log:
             self._processes[member.name] = await asyncio.create_subprocess_exec(
                 *self._command, stdin=asyncio.subprocess.DEVNULL, stdout=log, stderr=log,
@@ -414,7 +414,7 @@ class LocalCluster:
 
         (member.directory / "pid").write_text(f"{self._processes[member.name].pid}\n")
 
-    async def _supervise(self, member: Member) -> None:
+    async def _supervise(self, member: LocalNode) -> None:
         """Returns when the node has exited and will not be restarted."""
         await self._processes[member.name].wait()
         while self._auto_restart:
@@ -463,7 +463,7 @@ class LocalCluster:
                     process.kill()
             await stopped
 
-    def _was_stopped(self, member: Member) -> bool:
+    def _was_stopped(self, member: LocalNode) -> bool:
         """Returns whether the node exited cleanly, for example after `holdfast node stop`, and reports it if so."""
         stopped = self._processes[member.name].returncode == 0
         if stopped:
@@ -475,12 +475,12 @@ class LocalCluster:
         self._console.print(f"holdfast dev: {text}", markup=False)
         self._console.file.flush()
 
-    def _report_exit(self, member: Member) -> None:
+    def _report_exit(self, member: LocalNode) -> None:
         code = self._processes[member.name].returncode
         self._print(f"{member.name} exited with code {code}; stopping the other nodes")
         self._print_log_tail(member)
 
-    def _print_log_tail(self, member: Member) -> None:
+    def _print_log_tail(self, member: LocalNode) -> None:
         lines = member.log.read_text(errors="replace").splitlines()[-_LOG_LINES:]
         self._print(f"last lines of {member.log}:")
         for line in lines:
@@ -499,7 +499,7 @@ class LocalCluster:
         print("ready", flush=True)
 
 
-def example(endpoint: str, credentials: Credentials, members: tuple[Member, ...]) -> str:
+def example(endpoint: str, credentials: Credentials, members: tuple[LocalNode, ...]) -> str:
     """Returns the credentials and usage examples to print when the cluster is ready."""
     region = members[0].environment.get("HOLDFAST_REGION") or "us-east-1"
     return f"""

@@ -19,8 +19,8 @@ from rich.text import Text
 
 from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
 from node.cli.client import RequestFailed
-from node.cli.screen import screen, table
 from node.cli.scrub import scrub
+from node.cli.terminal_output import screen, table
 from node.runtime.system import SystemClock
 
 SCAN_POLL_INTERVAL_S = 0.5

@@ -15,7 +15,7 @@ from erasure.geometry import Tolerance, tolerance
 from erasure.sites import SiteLoss, losses, pool_parity
 from node.cli.client import get_status
 from node.cli.declare import commands
-from node.cli.screen import screen, table
+from node.cli.terminal_output import screen, table
 from node.config.options import parse_listen
 from node.config.settings import InvalidConfig, build, check_pool, load
 from node.config.sizes import parse_drive_size

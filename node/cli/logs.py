@@ -27,7 +27,7 @@ Follow = Annotated[
 _COMMON_FIELDS = ("timestamp", "level", "logger", "event", "node")  # fields that every line has
 
 
-class Level(enum.StrEnum):
+class LogLevel(enum.StrEnum):
     DEBUG = "debug"
     INFO = "info"
     WARNING = "warning"
@@ -35,7 +35,7 @@ class Level(enum.StrEnum):
 
 
 def logs(
-    level: Annotated[Level, typer.Option(help="Lowest level to show.")] = Level.DEBUG,
+    level: Annotated[LogLevel, typer.Option(help="Lowest level to show.")] = LogLevel.DEBUG,
     node: NodeOption = "",
     follow: Follow = False,
     as_json: AsJson = False,

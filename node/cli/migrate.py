@@ -12,8 +12,8 @@ from rich.markup import escape
 
 from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
 from node.cli.client import RequestFailed
-from node.cli.screen import screen, table
 from node.cli.status import format_bytes, format_duration
+from node.cli.terminal_output import screen, table
 from node.runtime.system import SystemClock
 
 MIGRATION_POLL_S = 2.0

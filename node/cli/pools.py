@@ -11,8 +11,8 @@ from erasure.errors import ErasureError
 from erasure.sites import pool_parity
 from erasure.survival import survival
 from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
-from node.cli.screen import screen, table
 from node.cli.status import format_bytes, format_duration
+from node.cli.terminal_output import screen, table
 
 Number = Annotated[int, typer.Argument(help="Pool number, as shown by `holdfast pool list`.")]
 

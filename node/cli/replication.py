@@ -7,8 +7,8 @@ from typing import Any
 from urllib.parse import quote
 
 from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
-from node.cli.screen import screen
 from node.cli.status import format_duration
+from node.cli.terminal_output import screen
 from node.runtime.system import SystemClock
 
 RESYNC_POLL_S = 2.0

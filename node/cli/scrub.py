@@ -12,8 +12,8 @@ from rich.text import Text
 
 from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
 from node.cli.client import RequestFailed
-from node.cli.screen import screen, table
 from node.cli.status import format_bytes
+from node.cli.terminal_output import screen, table
 from node.runtime.system import SystemClock
 
 SCRUB_POLL_INTERVAL_S = 1.0

@@ -8,7 +8,7 @@ from typing import Any
 from rich.console import Console
 from rich.text import Text
 
-from node.cli.screen import table
+from node.cli.terminal_output import table
 
 _BAD = frozenset({"offline", "condemned", "hung", "foreign", "wrong", "corrupt"})
 # Display names of the admin API's node states.

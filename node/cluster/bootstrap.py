@@ -35,15 +35,15 @@ from msgspec.structs import replace as replace_fields
 from node.cluster.format_files import DriveAccess, FormatFiles
 from node.cluster.topology import parity_for
 from node.config.settings import Settings
-from node.drives.boot import (
+from node.drives.format import ID_BYTES, Format, FormatError, PoolState, new_format, new_pool
+from node.drives.startup_classification import (
+    DriveClass,
     DriveProbe,
-    Kind,
     ProbeSummary,
     classify_drives,
     listed_drives,
     replacements,
 )
-from node.drives.format import ID_BYTES, Format, FormatError, State, new_format, new_pool
 from node.errors import ClientError, Unavailable
 from node.limits import BOOTSTRAP_REPORT_S, BOOTSTRAP_TIMEOUT_S
 from node.observe.log import Log
@@ -100,7 +100,7 @@ class Bootstrap:
 
     def is_empty(self, drive: int) -> bool:
         """Returns whether a drive was empty at the last probe."""
-        return any(f.drive == drive and f.kind is Kind.EMPTY for f in self.local)
+        return any(f.drive == drive and f.kind is DriveClass.EMPTY for f in self.local)
 
     # ---- start -------------------------------------------------------------------------------------
     async def run(self) -> Format:
@@ -166,7 +166,7 @@ class Bootstrap:
         me = self._settings.node
         if self._is_mine(cluster):
             return cluster
-        if any(finding.kind is Kind.FOREIGN for finding in self.local):
+        if any(finding.kind is DriveClass.FOREIGN for finding in self.local):
             self.waiting_for = self._obstacles(ProbeSummary(findings=self.local, cluster=cluster))
             return None
         olds = [old for old, new in replacements(self._settings, cluster) if new == me]
@@ -178,7 +178,7 @@ class Bootstrap:
         return None
 
     def _obstacles(self, *views: ProbeSummary) -> tuple[str, ...]:
-        kinds = (Kind.SILENT, Kind.FOREIGN)
+        kinds = (DriveClass.SILENT, DriveClass.FOREIGN)
         return tuple(str(f) for view in views for f in view.findings if f.kind in kinds)
 
     async def _form(self, mine: ProbeSummary, others: ProbeSummary) -> Format | None:
@@ -187,15 +187,15 @@ class Bootstrap:
             return None
         plan = others.cluster or self._new_plan()  # `others` includes what local drives hold
         every = [f for f in mine.findings + others.findings if plan.has(f.node, f.drive)]
-        empty = [finding for finding in every if finding.kind is Kind.EMPTY]
+        empty = [finding for finding in every if finding.kind is DriveClass.EMPTY]
         self._log.info(
             "cluster bootstrap started", cluster_id=plan.cluster_id, drives_left=len(empty)
         )
-        failed = tuple(filter(None, await self._formats.write(plan, empty, State.FORMING)))
+        failed = tuple(filter(None, await self._formats.write(plan, empty, PoolState.FORMING)))
         if failed:
             self.waiting_for = failed
             return None
-        failed = tuple(filter(None, await self._formats.write(plan, every, State.FORMED)))
+        failed = tuple(filter(None, await self._formats.write(plan, every, PoolState.FORMED)))
         if len(failed) == len(every):
             self.waiting_for = failed
             return None
@@ -205,7 +205,7 @@ class Bootstrap:
             self._settings, self._mine, await self._formats.read(self._mine), plan
         )
         self.local = view.findings
-        return plan.merged(plan.seen_from(plan.node, plan.drive, State.FORMED))
+        return plan.merged(plan.seen_from(plan.node, plan.drive, PoolState.FORMED))
 
     def _new_plan(self) -> Format:
         first = self._settings.pools[0]
@@ -249,13 +249,13 @@ class Bootstrap:
         finally:
             self._accepted.discard(drive)
         finding = self.local[drive]
-        if finding.kind is not Kind.OURS:
+        if finding.kind is not DriveClass.OURS:
             raise ClientError(f"the drive cannot be accepted: {finding}")
         return finding
 
     def learn(self, other: Format) -> None:
         """Merges a peer's pools and drive replacements. `store` or the next `review` writes them to the drives."""
-        if other.state is not State.FORMED:
+        if other.state is not PoolState.FORMED:
             return
         if self.cluster is None:
             self._peer_format = other  # makes `run` probe again
@@ -275,7 +275,7 @@ class Bootstrap:
         """The newest revision that is stored on all of this node's working drives."""
         if self.cluster is None:
             return 0
-        stored = [f.format.revision for f in self.local if f.kind is Kind.OURS and f.format]
+        stored = [f.format.revision for f in self.local if f.kind is DriveClass.OURS and f.format]
         return min(stored, default=self.cluster.revision)
 
     async def store(self) -> None:
@@ -300,7 +300,9 @@ class Bootstrap:
                     "the cluster changed in the meantime: check its state and try again"
                 )
             failed = await self._store(cluster)
-            if failed and len(failed) == sum(finding.kind is Kind.OURS for finding in self.local):
+            if failed and len(failed) == sum(
+                finding.kind is DriveClass.OURS for finding in self.local
+            ):
                 raise Unavailable(
                     f"no drive of this node could store the change: {'; '.join(failed)}"
                 )
@@ -340,11 +342,11 @@ class Bootstrap:
         if self.cluster is not None:
             cluster = cluster.merged(self.cluster)
         for finding in before:
-            if finding.kind is Kind.EMPTY and await self._may_take(finding):
+            if finding.kind is DriveClass.EMPTY and await self._may_take(finding):
                 cluster = await self._enroll(finding, cluster)
         await self._store(cluster)
-        self.left_empty = frozenset(f.drive for f in self.local if f.kind is Kind.EMPTY)
-        self.waiting_for = tuple(_left_out(f) for f in self.local if f.kind is not Kind.OURS)
+        self.left_empty = frozenset(f.drive for f in self.local if f.kind is DriveClass.EMPTY)
+        self.waiting_for = tuple(_left_out(f) for f in self.local if f.kind is not DriveClass.OURS)
         self._adopt(cluster)
 
     async def _store(self, cluster: Format) -> tuple[str, ...]:
@@ -356,12 +358,12 @@ class Bootstrap:
         ]
         failed = []
         for finding, text in zip(
-            stale, await self._formats.write(cluster, stale, State.FORMED), strict=True
+            stale, await self._formats.write(cluster, stale, PoolState.FORMED), strict=True
         ):
             if text:
                 failed.append(text)
                 continue
-            stored = cluster.seen_from(finding.node, finding.drive, State.FORMED)
+            stored = cluster.seen_from(finding.node, finding.drive, PoolState.FORMED)
             self.local = tuple(
                 replace(f, format=stored) if f.drive == finding.drive else f for f in self.local
             )
@@ -380,13 +382,13 @@ class Bootstrap:
         """Gives an empty drive a new id. Returns the updated format, or the old one if the write failed."""
         drive_id = self._rng.bytes(ID_BYTES).hex()
         fresh = cluster.with_drive(finding.node, finding.drive, drive_id)
-        (failed,) = await self._formats.write(fresh, [finding], State.FORMED)
+        (failed,) = await self._formats.write(fresh, [finding], PoolState.FORMED)
         if failed:
             self._log.warning("empty drive enrollment failed", reason=failed)
             return cluster
         self._log.info("empty drive enrolled", path=finding.path, drive_id=drive_id)
-        stored = fresh.seen_from(finding.node, finding.drive, State.FORMED)
-        ours = replace(finding, kind=Kind.OURS, reason="", format=stored)
+        stored = fresh.seen_from(finding.node, finding.drive, PoolState.FORMED)
+        ours = replace(finding, kind=DriveClass.OURS, reason="", format=stored)
         self.local = tuple(ours if f is finding else f for f in self.local)
         return fresh
 
@@ -413,7 +415,7 @@ class Bootstrap:
 
 
 def _left_out(finding: DriveProbe) -> str:
-    if finding.kind is not Kind.EMPTY:
+    if finding.kind is not DriveClass.EMPTY:
         return str(finding)
     return (
         f"{finding} in a formed cluster and not a separate mount: mount the drive, or run "
@@ -422,7 +424,7 @@ def _left_out(finding: DriveProbe) -> str:
 
 
 def _outdated(stored: Format, cluster: Format) -> bool:
-    return stored.state is not State.FORMED or stored.matrix != cluster.matrix
+    return stored.state is not PoolState.FORMED or stored.matrix != cluster.matrix
 
 
 def _by_node(reasons: tuple[str, ...]) -> dict[str, str]:

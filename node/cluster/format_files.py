@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Sequence
 from typing import Protocol
 
-from node.drives.boot import Answer, DriveProbe, ListedDrive
-from node.drives.format import Format, State, encode_format
+from node.drives.format import Format, PoolState, encode_format
+from node.drives.startup_classification import Answer, DriveProbe, ListedDrive
 from node.errors import HoldfastError
 from node.limits import BOOTSTRAP_TIMEOUT_S
 from node.runtime.ports import Clock
@@ -42,7 +42,9 @@ class FormatFiles:
 
         return await asyncio.gather(*(one(place) for place in asked))
 
-    async def write(self, plan: Format, targets: Sequence[DriveProbe], state: State) -> list[str]:
+    async def write(
+        self, plan: Format, targets: Sequence[DriveProbe], state: PoolState
+    ) -> list[str]:
         """Writes each drive's own format. Returns an error message per drive, "" on success."""
         deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
 

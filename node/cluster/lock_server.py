@@ -18,10 +18,10 @@ from locks.messages import decode as decode_message
 from locks.messages import encode as encode_message
 from locks.server_driver import LockServerDriver
 from locks.table import LockTable
-from node.cluster.membership import Membership, Status
+from node.cluster.membership import Membership, PeerStatus
 from node.errors import TargetFailed
 from node.limits import LOCK_LEASE_S, LOCK_TABLE_ENTRIES
-from node.rpc.client import Peers
+from node.rpc.client import PeerClient
 from node.rpc.methods import Method
 from node.runtime.ports import Clock
 
@@ -42,7 +42,7 @@ class LockServer:
         incarnation: int,
         clock: Clock,
         membership: Membership,
-        peers: Peers,
+        peers: PeerClient,
     ) -> None:
         self._me = me
         self._others = tuple(node for node in nodes if node != me)
@@ -66,7 +66,7 @@ class LockServer:
         for peer in self._membership.states():
             # A peer that is still unseen when this server starts granting has been unresponsive longer than a
             # suspect.
-            self._driver.suspected(peer.name, peer.status is not Status.UP)
+            self._driver.suspected(peer.name, peer.status is not PeerStatus.UP)
         if not self._others:
             self.table.all_fresh()
             self._membership.publish(LOCKS_RECOVERING, 0)  # for the nodes of a later pool
@@ -106,7 +106,7 @@ class LockServer:
             for peer in self._others:
                 state = self._membership.state(peer)
                 recovering = state.versions.get(LOCKS_RECOVERING) == 1
-                if state.status is Status.UP and (
+                if state.status is PeerStatus.UP and (
                     recovering or state.versions.get(LOCKS_MET) == met
                 ):
                     seen.add(peer)
@@ -123,17 +123,17 @@ class LockServer:
         known[self._me] = self._membership.incarnation
         return zlib.crc32(repr(sorted(known.items())).encode())
 
-    def _on_change(self, peer: str, _old: Status, new: Status) -> None:
-        self._driver.suspected(peer, new in (Status.SUSPECT, Status.DEAD))
+    def _on_change(self, peer: str, _old: PeerStatus, new: PeerStatus) -> None:
+        self._driver.suspected(peer, new in (PeerStatus.SUSPECT, PeerStatus.DEAD))
         incarnation = self._membership.state(peer).incarnation
-        if new is Status.UP and incarnation:
+        if new is PeerStatus.UP and incarnation:
             self._driver.node_incarnation(peer, incarnation)
 
 
 class PeerLocks:
     """Implements `LockTransport`: calls the local server directly and the others over the lock lane."""
 
-    def __init__(self, me: str, server: LockServer, peers: Peers, clock: Clock) -> None:
+    def __init__(self, me: str, server: LockServer, peers: PeerClient, clock: Clock) -> None:
         self._me = me
         self._server = server
         self._peers = peers

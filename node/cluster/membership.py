@@ -21,21 +21,21 @@ from dataclasses import dataclass
 
 from google.protobuf.message import DecodeError
 
-from node.cluster.detector import DetectorRules, FailureDetector, Status
+from node.cluster.failure_detector import DetectorRules, FailureDetector, PeerStatus
 from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
 from node.guard.observer import Observer
 from node.guard.targets import Target
 from node.limits import QUIET_AFTER_S
 from node.rpc.auth import IncarnationTable, wrong_secret
-from node.rpc.client import Peers
+from node.rpc.client import PeerClient
 from node.rpc.errors import BAD_MESSAGE, STALE_INCARNATION, UNKNOWN_NODE, WRONG_TARGET, PeerRefused
 from node.rpc.link import Identity
 from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.ports import Clock, HeartbeatSender
 from node.runtime.scheduling import aligned_delay
 
-__all__ = ["Membership", "PeerState", "Status"]
+__all__ = ["Membership", "PeerState", "PeerStatus"]
 
 TICK_S = 0.1
 REPORT_EVERY_TICKS = 10
@@ -46,7 +46,7 @@ STANDSTILL_S = 0.25
 # An unlisted node counts as online for this long after its last heartbeat.
 STRANGER_S = 10.0
 
-OnChange = Callable[[str, Status, Status], None]
+OnChange = Callable[[str, PeerStatus, PeerStatus], None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,7 +54,7 @@ class PeerState:
     """A peer's current state. `since_s` is the time in this status; `rtt_s` is the heartbeat round trip."""
 
     name: str
-    status: Status
+    status: PeerStatus
     incarnation: int
     rtt_s: float
     lag_s: float
@@ -93,7 +93,7 @@ class _Peer:
 def _unlisted(name: str) -> PeerState:
     return PeerState(
         name=name,
-        status=Status.DEAD,
+        status=PeerStatus.DEAD,
         incarnation=0,
         rtt_s=0.0,
         lag_s=0.0,
@@ -110,7 +110,7 @@ class Membership:
         me: Identity,
         peers: Sequence[str],
         heartbeats: HeartbeatSender,
-        links: Peers,
+        links: PeerClient,
         clock: Clock,
         observer: Observer,
         roster: IncarnationTable,
@@ -208,7 +208,7 @@ class Membership:
 
     def is_dead(self, peer: str) -> bool:
         known = self._peers.get(peer)
-        return known is None or known.detector.status is Status.DEAD
+        return known is None or known.detector.status is PeerStatus.DEAD
 
     def is_quiet(self, peer: str) -> bool:
         """Returns whether a peer was inactive for QUIET_AFTER_S. This is only a reason to prefer others."""
@@ -223,7 +223,7 @@ class Membership:
     def is_suspect(self, peer: str) -> bool:
         """Returns whether a peer is suspect or offline."""
         known = self._peers.get(peer)
-        return known is None or known.detector.status in (Status.SUSPECT, Status.DEAD)
+        return known is None or known.detector.status in (PeerStatus.SUSPECT, PeerStatus.DEAD)
 
     def is_unlisted_online(self, node: str) -> bool:
         """Returns whether an unlisted node is still sending heartbeats as a member of this cluster."""
@@ -261,7 +261,7 @@ class Membership:
         lane than a quorum can spare.
         """
         known = self._peers.get(target.name)
-        if target.kind != "peer" or known is None or known.detector.status is not Status.UP:
+        if target.kind != "peer" or known is None or known.detector.status is not PeerStatus.UP:
             return True
         others_open = sum(
             1
@@ -367,34 +367,34 @@ class Membership:
         after = peer.detector.beat(now, beat.lag_ms / 1000, unseen_s)
         if after is not before:
             self._changed(peer, before, after)
-        elif after is not Status.DEAD:
+        elif after is not PeerStatus.DEAD:
             self._links.kick(peer.name)
 
     def _restarted(self, peer: _Peer, incarnation: int, now: float) -> None:
         """Handles a new incarnation of a peer, which proves that the previous process is gone."""
         before = peer.detector.status
-        if before in (Status.UP, Status.SUSPECT):
-            peer.detector.status = Status.DEAD
-            self._changed(peer, before, Status.DEAD)
-        was_dead = peer.detector.status is Status.DEAD
+        if before in (PeerStatus.UP, PeerStatus.SUSPECT):
+            peer.detector.status = PeerStatus.DEAD
+            self._changed(peer, before, PeerStatus.DEAD)
+        was_dead = peer.detector.status is PeerStatus.DEAD
         peer.detector = FailureDetector(self._rules, now)
         if was_dead:
-            peer.detector.status = Status.DEAD
+            peer.detector.status = PeerStatus.DEAD
         peer.incarnation = incarnation
         peer.sequence = 0
 
     # ---- status changes --------------------------------------------------------------------------
-    def _changed(self, peer: _Peer, old: Status, new: Status) -> None:
+    def _changed(self, peer: _Peer, old: PeerStatus, new: PeerStatus) -> None:
         peer.changed_at = self._clock.monotonic()
         self.changes += 1
         self._alive = tuple(
             name
             for name, each in self._peers.items()
-            if each.detector.status in (Status.UP, Status.SUSPECT)
+            if each.detector.status in (PeerStatus.UP, PeerStatus.SUSPECT)
         )
-        if new is Status.DEAD:
+        if new is PeerStatus.DEAD:
             self._links.lost(peer.name)
-        elif old in (Status.DEAD, Status.UNKNOWN):
+        elif old in (PeerStatus.DEAD, PeerStatus.UNKNOWN):
             self._links.returned(peer.name)
         self._report(peer)
         for callback in self._callbacks:
@@ -403,7 +403,7 @@ class Membership:
     def _report(self, peer: _Peer) -> None:
         self._observer.peer_state(
             peer.name,
-            peer.detector.status in (Status.UP, Status.SUSPECT),
+            peer.detector.status in (PeerStatus.UP, PeerStatus.SUSPECT),
             peer.detector.suspicion(self._clock.monotonic()),
             peer.incarnation,
         )

@@ -24,21 +24,21 @@ from erasure.geometry import Geometry
 from node.cluster.bootstrap import Bootstrap
 from node.cluster.format_files import DriveAccess
 from node.cluster.lock_server import LOCKS_RECOVERING
-from node.cluster.membership import Membership, Status
+from node.cluster.membership import Membership, PeerStatus
 from node.cluster.topology import parity_for
 from node.config.feature_levels import OLDEST, POOLS
 from node.config.settings import ConfiguredPool, Settings
-from node.drives.boot import replacements
 from node.drives.format import (
     ID_BYTES,
     Format,
     FormatError,
     Pool,
-    State,
+    PoolState,
     decode_format,
     encode_format,
     new_pool,
 )
+from node.drives.startup_classification import replacements
 from node.errors import ClientError, HoldfastError, Unavailable
 from node.limits import BOOTSTRAP_TIMEOUT_S, POOLS_STEP_S
 from node.observe.log import Log
@@ -260,7 +260,7 @@ class PoolManager:
         if node == self._settings.node:
             return self._own(name)
         state = self._members.state(node)
-        return default if state.status is Status.DEAD else state.versions.get(name, default)
+        return default if state.status is PeerStatus.DEAD else state.versions.get(name, default)
 
     # ---- adding a pool ---------------------------------------------------------------------------
     def _joining(self, cluster: Format) -> ConfiguredPool:
@@ -371,7 +371,9 @@ class PoolManager:
         answers = await asyncio.gather(
             *(
                 self._access.write(
-                    *slot, encode_format(plan.seen_from(*slot, State.FORMING)), deadline=deadline
+                    *slot,
+                    encode_format(plan.seen_from(*slot, PoolState.FORMING)),
+                    deadline=deadline,
                 )
                 for slot in slots
             ),
@@ -423,5 +425,5 @@ def _half_formed(data: bytes, cluster: Format) -> Format | None:
         found = decode_format(data)
     except FormatError:
         return None
-    mine = found.cluster_id == cluster.cluster_id and found.state is State.FORMING
+    mine = found.cluster_id == cluster.cluster_id and found.state is PoolState.FORMING
     return found if mine else None

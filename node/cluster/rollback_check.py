@@ -22,14 +22,14 @@ from collections.abc import Iterable
 
 import msgspec
 
-from node.cluster.membership import Membership, Status
+from node.cluster.membership import Membership, PeerStatus
 from node.cluster.topology import Topology
 from node.drives.gate import DriveGate, DriveState
 from node.errors import ClientError, HoldfastError
 from node.limits import OFFLINE_AFTER_S, WATERMARK_INTERVAL_S, WATERMARK_PEER_TIMEOUT_S
 from node.protocol import drive_ops, watermarks
 from node.protocol.drive_ops import Watermark
-from node.rpc.client import Peers
+from node.rpc.client import PeerClient
 from node.rpc.methods import Method
 from node.runtime.ports import Clock
 
@@ -53,7 +53,7 @@ class RollbackCheck:
     """This node's side of the rollback check. Call `adopt` once the cluster is known, then `run_once` when due."""
 
     def __init__(
-        self, me: str, gate: DriveGate, peers: Peers, members: Membership, clock: Clock
+        self, me: str, gate: DriveGate, peers: PeerClient, members: Membership, clock: Clock
     ) -> None:
         self._me = me
         self._gate = gate
@@ -146,9 +146,9 @@ class RollbackCheck:
 
     def _may_live(self, peer: str) -> bool:
         status = self._members.state(peer).status
-        if status is Status.UNKNOWN:
+        if status is PeerStatus.UNKNOWN:
             return self._clock.monotonic() - self._began < OFFLINE_AFTER_S
-        return status is not Status.DEAD
+        return status is not PeerStatus.DEAD
 
     def _due(self, companions: frozenset[str]) -> list[str]:
         """Returns the peers to contact: those whose response is needed, and those missing some watermarks."""

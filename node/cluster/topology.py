@@ -15,8 +15,8 @@ from erasure.placement import pool_of, set_of
 from erasure.sites import pool_parity
 from node.config.settings import ConfiguredPool, Settings
 from node.config.volumes import site_names
-from node.drives.boot import listed_drives
 from node.drives.format import Format, Pool
+from node.drives.startup_classification import listed_drives
 
 # Incremented for every change that nodes of different versions would misinterpret.
 PROTOCOL_VERSION = 1

@@ -14,7 +14,7 @@ from node.limits import RESOLVE_AFTER_S
 STALE_S = 10.0  # older status reports are shown with their age
 
 
-class Level(StrEnum):
+class Severity(StrEnum):
     GOOD = "good"
     DEGRADED = "degraded"
     BAD = "bad"
@@ -27,7 +27,7 @@ class HealthSummary:
     `scan_outdated` means that the last redundancy scan found every object healthy, which is no longer true.
     """
 
-    level: Level
+    level: Severity
     headline: str
     tolerance: str
     problems: tuple[str, ...]
@@ -41,13 +41,13 @@ def summarize(status: Cluster) -> HealthSummary:
             "durability is relaxed: a power failure on several nodes can lose acknowledged writes"
         )
     if not status.ready:
-        level, headline = Level.BAD, "Not ready: this node cannot serve reads"
+        level, headline = Severity.BAD, "Not ready: this node cannot serve reads"
     elif not status.write_ready:
-        level, headline = Level.BAD, "Read-only: writes are rejected"
+        level, headline = Severity.BAD, "Read-only: writes are rejected"
     elif problems:
-        level, headline = Level.DEGRADED, "Degraded: reads and writes are available"
+        level, headline = Severity.DEGRADED, "Degraded: reads and writes are available"
     else:
-        level, headline = Level.GOOD, "Healthy: all nodes and drives are online"
+        level, headline = Severity.GOOD, "Healthy: all nodes and drives are online"
     return HealthSummary(
         level=level,
         headline=headline,

@@ -38,7 +38,7 @@ class FormatError(ConfigError):
     """A format.json that is unusable or conflicts with the configuration. The message gives the remedy."""
 
 
-class State(enum.StrEnum):
+class PoolState(enum.StrEnum):
     FORMING = "forming"
     FORMED = "formed"
 
@@ -97,7 +97,7 @@ class Format(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     drive_id: str
     node: str
     drive: int
-    state: State
+    state: PoolState
     created: str
     durability: str
     revision: int = 0
@@ -163,7 +163,7 @@ class Format(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         pool, number, position = self._places[node, drive]
         return self.pools[pool].generations[number][position]
 
-    def seen_from(self, node: str, drive: int, state: State | None = None) -> Format:
+    def seen_from(self, node: str, drive: int, state: PoolState | None = None) -> Format:
         """Returns the format.json for another drive of the same cluster."""
         return msgspec.structs.replace(
             self,
@@ -192,7 +192,7 @@ class Format(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         A forming format adds nothing to a formed one, because its bootstrap may never finish.
         """
         if self.state is not other.state:
-            return self if self.state is State.FORMED else other
+            return self if self.state is PoolState.FORMED else other
         newer, older = (other, self) if other._rank > self._rank else (self, other)
         pools = [
             mine.newest(theirs) for mine, theirs in zip(newer.pools, older.pools, strict=False)
@@ -240,7 +240,7 @@ def new_format(*, cluster_id: bytes, pool: Pool, durability: str, created: str) 
         drive_id=pool.sets[0][0],
         node=pool.nodes[0],
         drive=0,
-        state=State.FORMING,
+        state=PoolState.FORMING,
         created=created,
         durability=durability,
         pools=(pool,),

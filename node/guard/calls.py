@@ -109,12 +109,12 @@ class Call(Generic[T]):
         guard.observer.guard_outcome(self.path, self.name, outcome, seconds)
 
 
-class _Pending:
+class _PendingResponse:
     """Placeholder for a response that has not arrived."""
 
 
-PENDING = _Pending()
-Outcome = bytes | HoldfastError | _Pending
+PENDING = _PendingResponse()
+Outcome = bytes | HoldfastError | _PendingResponse
 
 
 class CallGroup(msgspec.Struct, Generic[T], eq=False):

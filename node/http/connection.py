@@ -32,7 +32,7 @@ from node.http.asgi import ABORT, BEGAN, RECEIVE_INTO, REJECTED_EARLY, TLS, Head
 from node.http.body_reader import DirectBodyReader
 from node.http.exchange import Exchange
 from node.http.flow_control import FlowControl
-from node.http.head import STATUS_LINES, framing, split_target, too_large, without_upgrade
+from node.http.request_head import STATUS_LINES, framing, split_target, too_large, without_upgrade
 
 KEEPALIVE_IDLE_S = 75.0
 LINGER_S = 2.0  # how long the rest of an upload is discarded after an early response

@@ -11,7 +11,7 @@ from node import limits
 from node.http.asgi import STALLED, Message, Receive, Scope, Send
 from node.http.body_reader import DirectBodyReader
 from node.http.flow_control import FlowControl
-from node.http.head import STATUS_LINES, Framing
+from node.http.request_head import STATUS_LINES, Framing
 from node.observe.log import get_logger
 
 CLIENT_READ_AHEAD_BYTES = 256 * limits.KIB  # received but not yet read by the application

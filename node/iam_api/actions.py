@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from node.iam_api.handlers import (
     boundaries,
     groups,
-    inline,
+    inline_policies,
     keys,
     mfa,
     policies,
@@ -59,10 +59,10 @@ def _policy_actions(kind: str) -> tuple[Action, ...]:
         _row(f"Attach{kind}Policy", policies.attach, f"{on}! PolicyArn!", on=on),
         _row(f"Detach{kind}Policy", policies.detach, f"{on}! PolicyArn!", on=on),
         _row(f"ListAttached{kind}Policies", policies.attached, f"{on}! PathPrefix" + _PAGE, on=on),
-        _row(f"Put{kind}Policy", inline.put, f"{on}! PolicyName! PolicyDocument!", on=on),
-        _row(f"Get{kind}Policy", inline.get, f"{on}! PolicyName!", on=on),
-        _row(f"Delete{kind}Policy", inline.delete, f"{on}! PolicyName!", on=on),
-        _row(f"List{kind}Policies", inline.names, f"{on}!" + _PAGE, on=on),
+        _row(f"Put{kind}Policy", inline_policies.put, f"{on}! PolicyName! PolicyDocument!", on=on),
+        _row(f"Get{kind}Policy", inline_policies.get, f"{on}! PolicyName!", on=on),
+        _row(f"Delete{kind}Policy", inline_policies.delete, f"{on}! PolicyName!", on=on),
+        _row(f"List{kind}Policies", inline_policies.names, f"{on}!" + _PAGE, on=on),
     )
 
 

@@ -116,7 +116,9 @@ class QueryApi:
         audit.set_result(request_id, status, error=code, sent_bytes=len(text))
         self._metrics.request(action.name, status, self._clock.monotonic() - began)
 
-    def _note(self, name: str, request_id: str, error: Exception, fault: errors.Fault) -> None:
+    def _note(
+        self, name: str, request_id: str, error: Exception, fault: errors.ErrorResponse
+    ) -> None:
         if isinstance(error, Shed):
             self._metrics.shed("query")
         if fault.internal:

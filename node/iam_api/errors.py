@@ -92,7 +92,7 @@ class Refused(node_errors.CodedError):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Fault:
+class ErrorResponse:
     """An error as the client sees it. `internal` marks an unexpected exception."""
 
     code: str
@@ -105,37 +105,37 @@ class Fault:
         return _STATUS.get(self.code, 400)
 
 
-def translate(error: BaseException) -> Fault:
+def translate(error: BaseException) -> ErrorResponse:
     if isinstance(error, node_errors.ClientError):
         if error.code == "InvalidArgument":  # raised by the marker parser shared with S3
-            return Fault(code="ValidationError", message=str(error))
-        return Fault(code=error.code, message=str(error))
+            return ErrorResponse(code="ValidationError", message=str(error))
+        return ErrorResponse(code=error.code, message=str(error))
     if isinstance(error, iam_errors.AuthError):
         # Omit the details, which contain the string to sign and are of no use here.
         code = _AUTHENTICATION.get(error.code, "IncompleteSignature")
-        return Fault(code=code, message=error.message)
+        return ErrorResponse(code=code, message=error.message)
     if isinstance(error, iam_errors.MalformedPolicy):
-        return Fault(code="MalformedPolicyDocument", message=str(error))
+        return ErrorResponse(code="MalformedPolicyDocument", message=str(error))
     for kinds, code in _DIRECTORY:
         if isinstance(error, kinds):
-            return Fault(code=code, message=str(error))
+            return ErrorResponse(code=code, message=str(error))
     if isinstance(error, iam_errors.DirectoryError):
-        return Fault(code="InvalidInput", message=str(error))
+        return ErrorResponse(code="InvalidInput", message=str(error))
     if isinstance(error, node_errors.Unavailable):
         what = "The service is temporarily unavailable. Please retry."
         if isinstance(error, node_errors.OutcomeUnknown):
             what = "The change timed out and may or may not have been applied. Check its result before you retry."
-        return Fault(
+        return ErrorResponse(
             code="ServiceUnavailable", message=what, retry_after_s=max(1, error.retry_after_s)
         )
-    return Fault(
+    return ErrorResponse(
         code="InternalFailure",
         message="The request processing has failed because of an unknown error.",
         internal=True,
     )
 
 
-def error_document(fault: Fault, *, service: str, request_id: str) -> bytes:
+def error_document(fault: ErrorResponse, *, service: str, request_id: str) -> bytes:
     kind = "Receiver" if fault.status >= 500 else "Sender"
     error = fields(Type=kind, Code=fault.code, Message=legal(fault.message))
     content = fields(Error=error, RequestId=request_id)

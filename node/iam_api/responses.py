@@ -30,7 +30,7 @@ NAMESPACES = {
 Element = Mapping[str, Any]
 
 
-class Entries(dict[str, int]):
+class MapEntries(dict[str, int]):
     """A map that is serialized as a list of key and value entries."""
 
 
@@ -43,7 +43,7 @@ def document(action: str, service: str, result: Element | None, request_id: str)
 
 
 def _content(value: Any) -> Content:
-    if isinstance(value, Entries):
+    if isinstance(value, MapEntries):
         return [element("entry", fields(key=name, value=count)) for name, count in value.items()]
     if isinstance(value, Mapping):
         return [element(name, _content(each)) for name, each in value.items() if each is not None]

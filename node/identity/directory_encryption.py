@@ -41,13 +41,13 @@ class _WrappedKey(msgspec.Struct, frozen=True, array_like=True):
     wrapped: bytes
 
 
-class _Stored(msgspec.Struct, frozen=True, kw_only=True):
+class _StoredDirectory(msgspec.Struct, frozen=True, kw_only=True):
     format: int
     wraps: tuple[_WrappedKey, ...]
     sealed: bytes
 
 
-class _Copy(msgspec.Struct, frozen=True, kw_only=True):
+class _StoredDriveCopy(msgspec.Struct, frozen=True, kw_only=True):
     format: int
     version: int
     document: bytes
@@ -55,7 +55,7 @@ class _Copy(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Keks:
+class KeyEncryptionKeys:
     """Key-encryption keys, 32 bytes each. `own` are used for writing, the current one first. `first` derives the
     key for a document that was written before the cluster had a secret.
     """
@@ -83,7 +83,7 @@ async def derive_keks(
     cluster_id: bytes,
     cpu: Cpu,
     known: tuple[bytes, ...] = (),
-) -> Keks:
+) -> KeyEncryptionKeys:
     """Derives the KEKs from the node's secrets, which takes about 0.2 s each, off the event loop.
 
     If the cluster has a secret, the root password's KEK is rarely needed and is derived on demand to keep start-up
@@ -96,7 +96,9 @@ async def derive_keks(
     own = list(known) or [await derive(cluster_secret or root_password)]
     if previous_secret and not known:
         own.append(await derive(previous_secret))
-    return Keks(own=tuple(own), first=partial(derive, root_password) if cluster_secret else None)
+    return KeyEncryptionKeys(
+        own=tuple(own), first=partial(derive, root_password) if cluster_secret else None
+    )
 
 
 def kek_id(kek: bytes) -> bytes:
@@ -107,7 +109,7 @@ def kek_id(kek: bytes) -> bytes:
 class DirectoryCipher:
     """Encrypts and decrypts the IAM directory of one cluster."""
 
-    def __init__(self, keks: Keks, cluster_id: bytes, rng: Rng) -> None:
+    def __init__(self, keks: KeyEncryptionKeys, cluster_id: bytes, rng: Rng) -> None:
         self._own = {kek_id(kek): kek for kek in keks.own}
         self._all = dict(self._own)
         self._first = keks.first
@@ -146,7 +148,7 @@ class DirectoryCipher:
             roles_by_id(decode_directory(plain)), data_key, mine and not current
         )
 
-    def _unwrap(self, stored: _Stored) -> bytes | None:
+    def _unwrap(self, stored: _StoredDirectory) -> bytes | None:
         for wrap in stored.wraps:
             kek = self._all.get(wrap.kek_id)
             if kek is not None:
@@ -164,13 +166,13 @@ class DirectoryCipher:
         )
         plain = encode_directory(directory)
         sealed = seal(data_key, plain, nonce(NONCE_BYTES), self._aad)
-        return msgspec.msgpack.encode(_Stored(format=FORMAT, wraps=wraps, sealed=sealed))
+        return msgspec.msgpack.encode(_StoredDirectory(format=FORMAT, wraps=wraps, sealed=sealed))
 
     def seal_copy(self, document: bytes, version: int, data_key: bytes) -> bytes:
         """Returns the local copy of an encrypted document, with its authenticated version."""
         mac = self._copy_mac(document, version, data_key)
         return msgspec.msgpack.encode(
-            _Copy(format=FORMAT, version=version, document=document, mac=mac)
+            _StoredDriveCopy(format=FORMAT, version=version, document=document, mac=mac)
         )
 
     def open_copy(self, data: bytes) -> tuple[int, DecryptedDirectory]:
@@ -191,9 +193,9 @@ class DirectoryCipher:
         return self._rng.bytes(KEY_BYTES)
 
 
-def _decode(data: bytes) -> _Stored:
+def _decode(data: bytes) -> _StoredDirectory:
     try:
-        stored = msgspec.msgpack.decode(data, type=_Stored)
+        stored = msgspec.msgpack.decode(data, type=_StoredDirectory)
     except (msgspec.DecodeError, RecursionError) as error:
         raise CorruptDirectory(f"the identity document cannot be read: {error}") from None
     if stored.format != FORMAT:
@@ -205,9 +207,9 @@ def _decode(data: bytes) -> _Stored:
     return stored
 
 
-def _decode_copy(data: bytes) -> _Copy:
+def _decode_copy(data: bytes) -> _StoredDriveCopy:
     try:
-        copy = msgspec.msgpack.decode(data, type=_Copy)
+        copy = msgspec.msgpack.decode(data, type=_StoredDriveCopy)
     except (msgspec.DecodeError, RecursionError) as error:
         raise CorruptDirectory(f"the copy of the identities cannot be read: {error}") from None
     if copy.format != FORMAT:

@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
-from node.buckets.documents import DocumentConflict, Documents
+from node.buckets.system_documents import DocumentConflict, Documents
 from node.limits import KEY_USE_RECORD_INTERVAL_S, KEY_USE_RESOLUTION_S
 from node.runtime.ports import Clock
 

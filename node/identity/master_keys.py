@@ -15,7 +15,7 @@ from iam.model import Directory, MasterKey
 from iam.secrets import NONCE_BYTES, unwrap_key, wrap_key
 from node.errors import CodedError, DataCorrupt
 from node.guard.policy import ADMIN
-from node.identity.changes import DirectoryChanges
+from node.identity.directory_changes import DirectoryChanges
 from node.model.encryption import VAULT_PREFIX
 from node.runtime.ports import Clock, Rng
 

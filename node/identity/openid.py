@@ -56,8 +56,8 @@ _NOT_PUBLIC = (
 _SURROGATE = re.compile("[\ud800-\udfff]")  # JSON can carry one, UTF-8 cannot
 
 
-class Fetch(Protocol):
-    """Downloads a URL; implemented by `node.runtime.http.fetch`."""
+class UrlFetcher(Protocol):
+    """Downloads a URL; implemented by `node.runtime.http_client.fetch`."""
 
     def __call__(self, url: str, *, max_bytes: int) -> Awaitable[bytes]: ...
 
@@ -75,7 +75,7 @@ class WebIdentity:
 
 
 @dataclass(slots=True)
-class _Keys:
+class _IssuerKeys:
     by_id: dict[str, jwt.PyJWK] = field(default_factory=dict)
     read_at: float = float("-inf")
     tried_at: float = float("-inf")
@@ -83,11 +83,11 @@ class _Keys:
 
 
 class TokenVerifier:
-    def __init__(self, fetch: Fetch, guard: Guard, clock: Clock) -> None:
+    def __init__(self, fetch: UrlFetcher, guard: Guard, clock: Clock) -> None:
         self._fetch = fetch
         self._guard = guard
         self._clock = clock
-        self._keys: dict[str, _Keys] = {}
+        self._keys: dict[str, _IssuerKeys] = {}
 
     async def verify(
         self, token: str, providers: Mapping[str, Provider], *, deadline: float
@@ -129,7 +129,7 @@ class TokenVerifier:
     async def _key(self, issuer: str, key_id: str, deadline: float) -> jwt.PyJWK:
         if len(self._keys) >= MAX_CACHED_ISSUERS:
             self._keys.clear()
-        keys = self._keys.setdefault(issuer, _Keys())
+        keys = self._keys.setdefault(issuer, _IssuerKeys())
         now = self._clock.monotonic()
         if now - keys.read_at > limits.OPENID_KEYS_TTL_S or _find(keys, key_id) is None:
             async with keys.reading:
@@ -140,7 +140,7 @@ class TokenVerifier:
             raise _invalid("its signing key is not published by its issuer")
         return found
 
-    async def _read(self, issuer: str, keys: _Keys, deadline: float) -> None:
+    async def _read(self, issuer: str, keys: _IssuerKeys, deadline: float) -> None:
         keys.tried_at = self._clock.monotonic()
         try:
             published = await self._guard.run(
@@ -198,7 +198,7 @@ def address_in(configuration: Mapping[str, Any], issuer: str, name: str) -> str:
     return url
 
 
-def _find(keys: _Keys, key_id: str) -> jwt.PyJWK | None:
+def _find(keys: _IssuerKeys, key_id: str) -> jwt.PyJWK | None:
     if not key_id and len(keys.by_id) == 1:
         return next(iter(keys.by_id.values()))
     return keys.by_id.get(key_id)

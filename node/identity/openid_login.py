@@ -28,15 +28,15 @@ from node.errors import CodedError, HoldfastError, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
 from node.identity.openid import TokenVerifier, address_in, email_is_unverified
-from node.runtime.http import HttpResponse
+from node.runtime.http_client import HttpResponse
 from node.runtime.ports import Clock, Rng
 
 PURPOSE = "openid login"  # key derivation label
 _DEFAULT_SCOPES = ("openid", "profile", "email")
 
 
-class Send(Protocol):
-    """Sends an HTTP request; implemented by `node.runtime.http.HttpClient.send`."""
+class HttpSender(Protocol):
+    """Sends an HTTP request; implemented by `node.runtime.http_client.HttpClient.send`."""
 
     def __call__(
         self, method: str, url: str, headers: Mapping[str, str], body: bytes, *, max_bytes: int
@@ -76,7 +76,7 @@ class CodeFlow:
         self,
         logins: Mapping[str, OpenIdLogin],
         issuers: TokenVerifier,
-        send: Send,
+        send: HttpSender,
         guard: Guard,
         clock: Clock,
         rng: Rng,

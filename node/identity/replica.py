@@ -33,7 +33,7 @@ from iam.ids import assign_owner_names
 from iam.model import Directory
 from iam.stored import format_of
 from node import limits
-from node.buckets.documents import Document, DocumentConflict, Documents
+from node.buckets.system_documents import Document, DocumentConflict, Documents
 from node.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES
 from node.errors import DeadlineExceeded, HoldfastError, OutcomeUnknown, Unavailable
 from node.guard.guard import Guard

@@ -18,7 +18,7 @@ from iam.evaluate import CompiledPolicy, Decision, Request
 from iam.minio.requests import SERVICE_ACCOUNT
 from iam.model import ROOT, Directory, Ids
 from iam.sigv4 import Authentication, PostPolicy, RequestParts
-from node.buckets.documents import Documents
+from node.buckets.system_documents import Documents
 from node.config.feature_levels import MINIO_POLICIES
 from node.config.options import Secret
 from node.config.settings import Settings
@@ -31,8 +31,8 @@ from node.identity.callers import (
     Credential,
     SigningScope,
 )
-from node.identity.changes import DirectoryChanges
-from node.identity.directory_encryption import DirectoryCipher, Keks, derive_keks
+from node.identity.directory_changes import DirectoryChanges
+from node.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys, derive_keks
 from node.identity.key_usage import KeyUsageTracker
 from node.identity.mfa_verifier import MfaVerifier
 from node.identity.ports import Broadcaster, LocalCopies
@@ -52,7 +52,7 @@ class Identity:
         root_password: str,
         region: str,
         replica: DirectoryReplica,
-        keks: Keks,
+        keks: KeyEncryptionKeys,
         clock: Clock,
         rng: Rng,
         uses: KeyUsageTracker,

@@ -11,7 +11,7 @@ import msgspec
 from iam.errors import AuthError, NodesTooOld
 from node.admin_api import models
 from node.admin_api.models.migrations import MigrationLoss, MigrationTask, MigrationTotals
-from node.buckets.documents import DocumentConflict
+from node.buckets.system_documents import DocumentConflict
 from node.config.feature_levels import MIGRATIONS, RECHECKS
 from node.errors import (
     BucketAlreadyExists,
@@ -43,7 +43,7 @@ from node.model.versions import VERSIONING
 from node.objects.store import ObjectStore
 from node.remote_s3.client import refusal
 from node.runtime.ports import Clock
-from node.s3.foreign_settings import CRITICAL, LOSS_NAMES, Loss
+from node.s3.imported_settings import CRITICAL, LOSS_NAMES, UnsupportedSetting
 from node.s3.types import Services
 
 MIGRATION_SOURCE_BUCKETS = 1_000_000  # that `migrate plan` lists at a source
@@ -262,12 +262,12 @@ class Migrations:
 
     async def _compare_settings(
         self, scope: Scope, caller: Caller, job: Job, deadline: float
-    ) -> tuple[_Plan | None, list[Loss]]:
+    ) -> tuple[_Plan | None, list[UnsupportedSetting]]:
         """A failure counts as a difference that cannot be accepted, and does not stop the rest of the task."""
         try:
             plan = await self._read(scope, caller, job.target, (job.source, job.bucket), deadline)
         except (AuthError, ClientError, TargetDown, TargetFailed) as error:
-            return None, [Loss("", "settings", f"cannot be compared: {error}")]
+            return None, [UnsupportedSetting("", "settings", f"cannot be compared: {error}")]
         info = await self._objects.head_bucket(job.bucket, deadline=deadline)
         return plan, differences(plan.drafted, info.settings)
 
@@ -357,7 +357,7 @@ def _accepted(plan: _Plan, wanted: models.NewMigration) -> tuple[str, ...]:
     return tuple(dict.fromkeys(names + [ATTRIBUTES] * (ATTRIBUTES in wanted.accept_losses)))
 
 
-def _line(loss: Loss) -> str:
+def _line(loss: UnsupportedSetting) -> str:
     return f"bucket {loss}" + (f" (--accept-loss {loss.name})" if loss.name else "")
 
 

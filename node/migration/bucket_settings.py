@@ -23,10 +23,10 @@ from node.model.encryption import DEFAULT_ENCRYPTION
 from node.model.protection import OBJECT_LOCK
 from node.objects.store import ObjectStore
 from node.remote_s3.client import refusal
-from node.runtime.http import HttpResponse
-from node.s3 import foreign_settings as foreign
-from node.s3.bucket_imports import DraftStore, quota_in
-from node.s3.foreign_settings import SETTINGS, Loss, Setting
+from node.runtime.http_client import HttpResponse
+from node.s3 import imported_settings as foreign
+from node.s3.bucket_imports import DryRunStore, quota_in
+from node.s3.imported_settings import SETTINGS, SettingKind, UnsupportedSetting
 from node.s3.local_client import LocalS3Client
 from node.s3.types import Services
 
@@ -44,7 +44,7 @@ class SettingsDraft:
 
     settings: dict[str, str]
     carried: tuple[str, ...]
-    losses: tuple[Loss, ...]
+    losses: tuple[UnsupportedSetting, ...]
 
     @property
     def master_key(self) -> str:
@@ -68,7 +68,7 @@ async def draft_settings(
     """
     name_there, bucket = names
     answers = await asyncio.gather(*(_get_setting(source, setting) for setting in SETTINGS))
-    draft = DraftStore(services.store)
+    draft = DryRunStore(services.store)
     store = cast(ObjectStore, draft)
     client = LocalS3Client(replace(services, get_store=lambda: store))
     await client.create_bucket(scope, caller, bucket, deadline=deadline)
@@ -76,7 +76,7 @@ async def draft_settings(
     async def put(operation: str, document: bytes) -> None:
         await client.configure(scope, caller, operation, bucket, document, deadline=deadline)
 
-    async def apply(setting: Setting, answer: HttpResponse) -> list[Loss]:
+    async def apply(setting: SettingKind, answer: HttpResponse) -> list[UnsupportedSetting]:
         try:
             if setting is foreign.POLICY:
                 text = _policy(answer)
@@ -90,7 +90,7 @@ async def draft_settings(
             return [foreign.loss(setting, f"cannot be read at the source ({error})")]
         return []
 
-    carried, losses = list[str](), list[Loss]()
+    carried, losses = list[str](), list[UnsupportedSetting]()
     for setting, answer in zip(SETTINGS, answers, strict=True):
         before = draft.buckets[bucket].settings
         losses += await apply(setting, answer)
@@ -102,7 +102,7 @@ async def draft_settings(
             set_quota(settings, quota_in({"quota.json": reported}))
             carried.append("quota")
     except ClientError as error:
-        losses.append(Loss(foreign.QUOTA, "quota", str(error)))
+        losses.append(UnsupportedSetting(foreign.QUOTA, "quota", str(error)))
     return SettingsDraft(settings, tuple(carried), tuple(losses))
 
 
@@ -123,7 +123,7 @@ async def is_minio(source: Source) -> bool:
     return answer.headers.get("server") == "MinIO" or "x-minio-error-code" in answer.headers
 
 
-async def _get_setting(source: Source, setting: Setting) -> HttpResponse:
+async def _get_setting(source: Source, setting: SettingKind) -> HttpResponse:
     return await source.bucket.request("GET", "", ((setting.query, ""),), max_bytes=_RESPONSE_BYTES)
 
 
@@ -138,7 +138,7 @@ def _body(answer: HttpResponse) -> bytes:
     raise CodedError("SourceRefuses", str(error))
 
 
-def _document(setting: Setting, answer: HttpResponse) -> Element | None:
+def _document(setting: SettingKind, answer: HttpResponse) -> Element | None:
     """Returns None if nothing is set. Raises CodedError for an unparsable response."""
     body = _body(answer)
     if not body:
@@ -172,7 +172,7 @@ async def _quota(source: Source) -> str:
     return answer.body.decode() if answer.status == 200 and is_set else ""
 
 
-def differences(wanted: SettingsDraft, here: Mapping[str, str]) -> list[Loss]:
+def differences(wanted: SettingsDraft, here: Mapping[str, str]) -> list[UnsupportedSetting]:
     """Returns the settings in which the bucket here differs from the source, including those that are lost."""
     found = list(wanted.losses)
     lost = {loss.name for loss in found}
@@ -186,11 +186,11 @@ def differences(wanted: SettingsDraft, here: Mapping[str, str]) -> list[Loss]:
             reason = "is set here and not at the source"
         else:
             reason = "differs from the source"
-        found.append(Loss(name, title, reason))
+        found.append(UnsupportedSetting(name, title, reason))
     return found
 
 
-def _stored_as(setting: Setting) -> str:
+def _stored_as(setting: SettingKind) -> str:
     return OBJECT_LOCK if setting is foreign.OBJECT_LOCK else setting.query
 
 

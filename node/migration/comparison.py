@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from node.model.cold import STANDARD, own_headers
+from node.model.cold_storage import STANDARD, own_headers
 from node.model.encryption import KEY_ID, METHOD, Method
 from node.model.protection import Protection, initial_protection, parse_protection
 from node.protocol import record as records

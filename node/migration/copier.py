@@ -16,10 +16,10 @@ from iam.errors import DirectoryError
 from node.errors import ClientError, CodedError, HoldfastError, NoSuchUpload
 from node.migration.importer import ETAG, LOST, Importer, is_outdated, up_to_date
 from node.migration.source import Source, SourceChanged, SourceReader
-from node.migration.source_description import encryption_of, kept_headers
+from node.migration.source_metadata import encryption_of, kept_headers
 from node.migration.source_parts import part_count
 from node.migration.source_versions import SourceVersion
-from node.model import cold
+from node.model import cold_storage
 from node.model.checksums import COMPOSITE, FULL_OBJECT, combine
 from node.model.encryption import KEY_ID, METHOD, VAULT_PREFIX
 from node.model.listings import CompletedPart
@@ -30,7 +30,7 @@ from node.objects.store import ObjectStore
 from node.objects.upload_records import UploadRecords
 from node.protocol.record import Part, Record
 from node.runtime.ports import Clock
-from node.shards.bodies import ReadingBody
+from node.shards.bodies import CopySourceBody
 
 MIGRATION_WRITE_S = 60.0  # to commit a version, once its data is here
 
@@ -64,7 +64,7 @@ class DigestMismatch(CodedError):
 
 
 @dataclass(frozen=True, slots=True)
-class _Plan:
+class _CopyPlan:
     """How a version is stored, and what its data must match before it is committed."""
 
     new: NewObject
@@ -78,7 +78,7 @@ class _Plan:
         if found != self.expected and not is_proven:
             raise DigestMismatch(found)
 
-    def expecting(self, found: _Digests) -> _Plan:
+    def expecting(self, found: _Digests) -> _CopyPlan:
         """Returns the plan for data that does not have the digests that the source states."""
         lost = self.lost
         if found.etag != self.expected.etag and not self.is_etag_opaque:
@@ -91,7 +91,7 @@ class _Plan:
         return replace(self, expected=found, lost=lost)
 
 
-class _Body(ReadingBody):
+class _Body(CopySourceBody):
     """Computes one checksum in addition to the MD5, and passes both to `check` before the commit."""
 
     def __init__(
@@ -148,20 +148,22 @@ class Copier:
         """
         reading = await source.open(one)
         plan = self._plan(one, reading, await source.parts(one))
-        if _fulfills(cold.with_original_parts(record), plan):
+        if _fulfills(cold_storage.with_original_parts(record), plan):
             checked = partial(up_to_date, one=one)
             await self._objects.replicated(
                 bucket, one.key, public_id(record), checked, deadline=self._deadline()
             )
             return None
-        if cold.location_of(record) is not None:
+        if cold_storage.location_of(record) is not None:
             raise CodedError("InvalidObjectState", "its data is in a cold storage class")
         return await self._execute(self._importer.over(record), bucket, reading, plan)
 
     def _annotations(self, one: SourceVersion) -> dict[str, str]:
         return replica_annotations(_replica(one)) | self._importer.identity(one)
 
-    def _plan(self, one: SourceVersion, reading: SourceReader, parts: tuple[Part, ...]) -> _Plan:
+    def _plan(
+        self, one: SourceVersion, reading: SourceReader, parts: tuple[Part, ...]
+    ) -> _CopyPlan:
         there, lost = reading.record, reading.lost
         algorithm, checksum = next(iter(there.checksums.items()), ("", ""))
         lacks_parts = bool(part_count(one.etag)) and not parts
@@ -185,10 +187,10 @@ class Copier:
             encryption=encryption_of(there),
         )
         is_etag_opaque = ETAG in system
-        return _Plan(new, parts, _Digests(one.etag, checksum), lost, is_etag_opaque)
+        return _CopyPlan(new, parts, _Digests(one.etag, checksum), lost, is_etag_opaque)
 
     async def _execute(
-        self, importer: Importer, bucket: str, reading: SourceReader, plan: _Plan
+        self, importer: Importer, bucket: str, reading: SourceReader, plan: _CopyPlan
     ) -> CopyResult:
         try:
             record = await self._store_encrypted(importer, bucket, reading, plan)
@@ -199,7 +201,7 @@ class Copier:
         return CopyResult(record.size, record.etag == reading.record.etag, plan.lost)
 
     async def _store_encrypted(
-        self, importer: Importer, bucket: str, reading: SourceReader, plan: _Plan
+        self, importer: Importer, bucket: str, reading: SourceReader, plan: _CopyPlan
     ) -> Record:
         """Creates the version's master key if that is missing. Without the key the version is not stored."""
         try:
@@ -217,7 +219,7 @@ class Copier:
         return await self._store(importer, bucket, reading, plan)
 
     async def _store(
-        self, importer: Importer, bucket: str, reading: SourceReader, plan: _Plan
+        self, importer: Importer, bucket: str, reading: SourceReader, plan: _CopyPlan
     ) -> Record:
         new = plan.new
         if plan.lost:
@@ -228,7 +230,12 @@ class Copier:
         return await importer.put(bucket, reading.key, body, new, deadline=self._deadline())
 
     async def _in_parts(
-        self, importer: Importer, bucket: str, reading: SourceReader, plan: _Plan, new: NewObject
+        self,
+        importer: Importer,
+        bucket: str,
+        reading: SourceReader,
+        plan: _CopyPlan,
+        new: NewObject,
     ) -> Record:
         key = reading.key
         upload = await importer.create_upload(bucket, key, new, deadline=self._deadline())
@@ -305,7 +312,7 @@ def _digests_of(parts: list[Part], new: NewObject) -> _Digests:
     return _Digests(f"{md5.hexdigest()}-{len(parts)}", checksums.get(new.checksum_algorithm, ""))
 
 
-def _fulfills(record: Record, plan: _Plan) -> bool:
+def _fulfills(record: Record, plan: _CopyPlan) -> bool:
     """Returns whether storing the version again would change nothing that clients see."""
     new, expected = plan.new, plan.expected
     wanted, system = new.encryption, record.system
@@ -317,5 +324,5 @@ def _fulfills(record: Record, plan: _Plan) -> bool:
         and (wanted is None or wanted.method == system.get(METHOD))
         and (wanted is None or wanted.key_id in ("", system.get(KEY_ID)))
         and record.metadata == new.metadata
-        and (record.headers == new.headers or cold.location_of(record) is not None)
+        and (record.headers == new.headers or cold_storage.location_of(record) is not None)
     )

@@ -13,7 +13,7 @@ from node.migration.importer import origin_of, returned
 from node.migration.job import Job
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionState, marks_of
-from node.migration.outcome import Outcome
+from node.migration.key_outcome import KeyOutcome
 from node.migration.source import Source
 from node.migration.source_existence import source_has
 from node.migration.source_versions import SourceVersion
@@ -27,7 +27,7 @@ from node.protocol.record import CLASS_HEADER, Kind, Record
 from node.remote_s3.client import AmbiguousRefusal, RemoteBucket
 from node.remote_s3.object_metadata import RemoteMetadata, unexpired
 from node.runtime.ports import Clock
-from node.s3.foreign_settings import parse
+from node.s3.imported_settings import parse
 
 # Writes a version of a bucket and key here to a remote bucket, with further headers. Returns its ETag there.
 WriteBack = Callable[[RemoteBucket, str, str, Record, Mapping[str, str]], Awaitable[str]]
@@ -49,7 +49,7 @@ class CopyBack:
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def run(self, job: Job, source: Source, diff: KeyDiff, outcome: Outcome) -> None:
+    async def run(self, job: Job, source: Source, diff: KeyDiff, outcome: KeyOutcome) -> None:
         """Writes before it deletes, so that the key is never absent at the source. Running it again is harmless."""
         states = list(diff.states())
         counterparts = {public_id(record): one for one, _, record in states if record is not None}
@@ -92,7 +92,7 @@ class CopyBack:
         key: str,
         record: Record,
         there: SourceVersion | None,
-        outcome: Outcome,
+        outcome: KeyOutcome,
         position: tuple[int, int],
     ) -> None:
         """`position`: that of the version among those of its key, and that of the newest which the source has."""
@@ -137,7 +137,7 @@ class CopyBack:
         key: str,
         record: Record,
         before: SourceVersion | None,
-        outcome: Outcome,
+        outcome: KeyOutcome,
     ) -> SourceVersion | None:
         """Returns the version at the source, or None for a deletion that leaves no delete marker there."""
         is_marker = record.kind == Kind.MARKER
@@ -202,7 +202,7 @@ class CopyBack:
         source: Source,
         there: SourceVersion | None,
         record: Record,
-        outcome: Outcome,
+        outcome: KeyOutcome,
     ) -> None:
         """A change of retention or legal hold leaves no trace in the record of a copy."""
         if there is None or there.is_marker:
@@ -224,7 +224,9 @@ class CopyBack:
     async def _protection(self, job: Job, key: str, record: Record) -> Protection:
         return await self._objects.protection(job.bucket, key, record, deadline=self._deadline())
 
-    async def _delete(self, job: Job, source: Source, one: SourceVersion, outcome: Outcome) -> None:
+    async def _delete(
+        self, job: Job, source: Source, one: SourceVersion, outcome: KeyOutcome
+    ) -> None:
         """Deletes a version that a client deleted here by its id."""
         version = (("versionId", one.version),)
         try:

@@ -29,7 +29,7 @@ from node.model.versions import NULL
 from node.objects.store import ObjectStore
 from node.remote_s3.client import RemoteBucket
 from node.runtime.ports import Clock
-from node.s3.foreign_settings import parse
+from node.s3.imported_settings import parse
 
 _PAGE = "997"  # a prime, so that these pages end at other entries than those of the copy
 _PAGE_BYTES = 8 * MIB

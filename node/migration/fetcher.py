@@ -20,7 +20,7 @@ from node.migration.key_scanner import KeyScanner
 from node.migration.source import Source, Sources
 from node.migration.source_versions import SourceVersion
 from node.model.versions import NULL, sort_key_of
-from node.quorum.sets import Cluster
+from node.quorum.erasure_sets import Cluster
 
 MIGRATION_FETCHES = 64  # concurrent on-demand copies
 

@@ -37,7 +37,7 @@ from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 from node.quorum.coordinator import RecordFactory
-from node.quorum.sets import SetView
+from node.quorum.erasure_sets import SetView
 
 # Record annotations, in addition to those in node.model.versions.
 RETURNED = "returned"  # mark and time at the source, after a copy back
@@ -54,7 +54,7 @@ class Superseded(PreconditionFailed):
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class CopyOrigin:
     """The source version that a local version is a copy of."""
 
     mark: str
@@ -62,14 +62,14 @@ class Origin:
     mtime_ns: int
 
 
-def origin_of(record: Record) -> Origin | None:
+def origin_of(record: Record) -> CopyOrigin | None:
     """Returns None for a version that a client wrote, or whose metadata a client changed."""
     if ORIGIN not in record.system:
         return None
     mark, _, mtime_ns = record.system.get(RETURNED, "").partition(" ")
     if not mark:
-        return Origin(mark_of(record), record.system[ORIGIN], record.mtime_ns)
-    return Origin(mark, record.system[ORIGIN], int(mtime_ns))
+        return CopyOrigin(mark_of(record), record.system[ORIGIN], record.mtime_ns)
+    return CopyOrigin(mark, record.system[ORIGIN], int(mtime_ns))
 
 
 def returned(record: Record, there: SourceVersion) -> Record:
@@ -130,7 +130,7 @@ def _with_etag(record: Record) -> Record:
     return records.replace(record, etag=system.pop(ETAG), system=system)
 
 
-class _Commits(ObjectCommitter):
+class _CopyCommitter(ObjectCommitter):
     """Commits copies of versions."""
 
     async def commit(
@@ -164,7 +164,7 @@ class _Commits(ObjectCommitter):
         )
 
 
-class _Rewrites(ObjectCommitter):
+class _RewriteCommitter(ObjectCommitter):
     """Commits new data for the copy `old`, which keeps its id, time, tags, access list and protection."""
 
     def __init__(self, cases: UseCases, old: Record) -> None:
@@ -202,7 +202,7 @@ class _Rewrites(ObjectCommitter):
         )
 
 
-class _NoQuotas(Quotas):
+class _UnlimitedQuotas(Quotas):
     async def admit(self, *_: Any, **__: Any) -> None:
         """Admits every write."""
 
@@ -212,10 +212,10 @@ class Importer(ObjectStore):
 
     def __init__(self, cases: UseCases, commits: ObjectCommitter | None = None) -> None:
         self._local = cases
-        commits = commits or _Commits(
+        commits = commits or _CopyCommitter(
             cases.revisions.buckets, cases.revisions.writer, cases.revisions.versions
         )
-        quotas = _NoQuotas(cases.buckets.usages, cases.writes.cluster.clock)
+        quotas = _UnlimitedQuotas(cases.buckets.usages, cases.writes.cluster.clock)
         writes = replace(cases.writes, commits=commits, quotas=quotas)
         uploads = replace(cases.uploads, commits=commits, quotas=quotas)
         deletes = replace(cases.deletes, commits=commits)
@@ -238,7 +238,7 @@ class Importer(ObjectStore):
 
     def over(self, old: Record) -> Importer:
         """Returns an importer whose writes replace the data of the copy `old`."""
-        return Importer(self._local, _Rewrites(self._local, old))
+        return Importer(self._local, _RewriteCommitter(self._local, old))
 
     async def hide(
         self, bucket: str, key: str, *, conditions: Conditions = NO_CONDITIONS, deadline: float

@@ -10,12 +10,12 @@ from collections.abc import Callable
 
 import msgspec
 
-from node.buckets.documents import DocumentConflict, Documents
 from node.buckets.listing import Lister
+from node.buckets.system_documents import DocumentConflict, Documents
 from node.errors import LockContended
 from node.limits import COMMIT_ATTEMPTS
 from node.migration.job import Job
-from node.quorum.sets import SYSTEM_BUCKET
+from node.quorum.erasure_sets import SYSTEM_BUCKET
 
 _JOBS, _DELETED = "migration/jobs/", "migration/deleted/"
 _PAGE = 1000

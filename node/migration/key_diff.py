@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from node.migration.importer import RETURNED, Origin, origin_of
+from node.migration.importer import RETURNED, CopyOrigin, origin_of
 from node.migration.source_versions import SourceVersion, mark_of
 from node.model.listings import ListedVersion
 from node.model.versions import NULL
@@ -54,7 +54,7 @@ class KeyDiff:
         marks = {one.mark for one in self.source}
         has_null = any(one.is_null for one in self.source)
 
-        def is_gone(one: ListedVersion, origin: Origin | None) -> bool:
+        def is_gone(one: ListedVersion, origin: CopyOrigin | None) -> bool:
             if origin is None or origin.mark in marks:
                 return False
             return one.version_id != NULL or not has_null

@@ -21,7 +21,7 @@ _PAGE = 1000
 
 
 @dataclass(frozen=True, slots=True)
-class Batch:
+class KeyBatch:
     """Keys in order, up to and including `until`, which is "" at the end of the bucket."""
 
     diffs: tuple[KeyDiff, ...]
@@ -41,7 +41,7 @@ class KeyScanner:
 
     async def batches(
         self, source: Source, job: Job, after: str, until: str
-    ) -> AsyncIterator[Batch]:
+    ) -> AsyncIterator[KeyBatch]:
         """Yields the keys of either side after `after`, up to `until` ("" for no limit)."""
         there = await self._source_keys(source, after, until)
         deleted = await self._job_store.deleted(job.bucket, after, until, deadline=self._deadline())
@@ -64,7 +64,7 @@ class KeyScanner:
                 )
                 for key in sorted(keys, key=str.encode)
             )
-            yield Batch(diffs, end)
+            yield KeyBatch(diffs, end)
             after = end
 
     async def diff(self, source: Source, job: Job, key: str) -> KeyDiff:

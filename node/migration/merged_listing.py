@@ -14,7 +14,7 @@ from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionState
 from node.migration.key_scanner import local_versions
 from node.migration.source import Source
-from node.migration.source_description import REDUCED
+from node.migration.source_metadata import REDUCED
 from node.migration.source_versions import SourceVersion
 from node.model.listings import ListedObject, ListedVersion, Listing, VersionListing
 from node.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, sort_key_of

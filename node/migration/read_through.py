@@ -31,7 +31,7 @@ from node.migration.job import MIGRATION
 from node.migration.job_store import JobStore
 from node.migration.key_diff import marks_of
 from node.migration.merged_listing import MergedListing
-from node.migration.source_description import kept_headers
+from node.migration.source_metadata import kept_headers
 from node.model.buckets import NO_SETTINGS, BucketInfo
 from node.model.conditions import check_read
 from node.model.encryption import Encryption

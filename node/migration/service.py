@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.buckets.documents import Documents
+from node.buckets.system_documents import Documents
 from node.buckets.throttle import Throttle
 from node.migration.cleanup import Cleanup
 from node.migration.copier import Copier, CreateKey

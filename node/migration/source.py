@@ -13,8 +13,8 @@ from functools import partial
 from node.errors import CodedError, PreconditionFailed, TargetFailed
 from node.limits import MIB
 from node.migration.job import Job
-from node.migration.source_description import losses_in, record_of
 from node.migration.source_listing import document
+from node.migration.source_metadata import losses_in, record_of
 from node.migration.source_pages import PLAIN, SourcePages
 from node.migration.source_parts import part_count, parts_of
 from node.migration.source_versions import SourceVersion
@@ -22,7 +22,7 @@ from node.model.objects import MemoryCredit
 from node.protocol import record as records
 from node.protocol.record import Part, Record
 from node.remote_s3.client import Endpoints, Pairs, RemoteBucket, UnknownEndpoint, refusal
-from node.runtime.http import HttpResponse
+from node.runtime.http_client import HttpResponse
 from node.runtime.ports import Clock
 from node.s3.messages.codec import strip_etag
 

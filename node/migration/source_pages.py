@@ -45,22 +45,22 @@ class Page:
 
 
 @dataclass(slots=True)
-class _Listed:
+class _ListedRange:
     """Everything under a prefix up to and including `until`, or to the end if that is None."""
 
     keys: dict[str, Versions] = field(default_factory=dict)
     prefixes: set[str] = field(default_factory=set)
     until: str | None = None
 
-    def add(self, other: _Listed) -> None:
+    def add(self, other: _ListedRange) -> None:
         self.keys |= other.keys
         self.prefixes |= other.prefixes
         if other.until is not None and self.reaches(other.until):
             self.until = other.until
 
-    def within(self, prefix: str) -> _Listed:
+    def within(self, prefix: str) -> _ListedRange:
         """Returns the entries with this prefix, of a listing that started among them."""
-        return _Listed(
+        return _ListedRange(
             {key: versions for key, versions in self.keys.items() if key.startswith(prefix)},
             {name for name in self.prefixes if name.startswith(prefix)},
             self.until if self.until is not None and self.until.startswith(prefix) else None,
@@ -119,7 +119,7 @@ class SourcePages:
     def _has_passed(self, key: str, last: str) -> bool:
         return not (self._versioned and self._walks_directories) or last > key + "/"
 
-    async def _under(self, prefix: str, after: str, delimiter: str, limit: int) -> _Listed:
+    async def _under(self, prefix: str, after: str, delimiter: str, limit: int) -> _ListedRange:
         found = await self._first(prefix, after, delimiter, limit)
         if not self._walks_directories:
             await self._confirm_end(found, prefix, after, delimiter, limit)
@@ -144,7 +144,7 @@ class SourcePages:
         return found
 
     async def _confirm_end(
-        self, found: _Listed, prefix: str, after: str, delimiter: str, limit: int
+        self, found: _ListedRange, prefix: str, after: str, delimiter: str, limit: int
     ) -> None:
         """Adds what follows `after` in each directory above it, with requests that start in no subdirectory."""
         if not after.startswith(prefix):
@@ -163,7 +163,7 @@ class SourcePages:
                 found.add(await self._first(scope, start, delimiter, limit))
             start = scope[:-1] + "0"  # the first possible key after this directory
 
-    async def _first(self, prefix: str, after: str, delimiter: str, limit: int) -> _Listed:
+    async def _first(self, prefix: str, after: str, delimiter: str, limit: int) -> _ListedRange:
         """Returns the first response that has anything after `after`, with all versions of its last key."""
         async for raw in self._responses(
             prefix, after if after >= prefix else "", delimiter, limit
@@ -172,7 +172,7 @@ class SourcePages:
             for one in raw.versions:
                 if one.key > after:
                     listed.setdefault(one.key, []).append(one)
-            found = _Listed(
+            found = _ListedRange(
                 {key: with_sort_keys(versions) for key, versions in listed.items()},
                 {name for name in raw.prefixes if _may_follow(name, after)},
             )

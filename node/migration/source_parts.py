@@ -14,7 +14,7 @@ from node.limits import MAX_PARTS, MIGRATION_CONCURRENCY
 from node.migration.source_listing import document, integer
 from node.protocol.record import Part
 from node.remote_s3.client import Pairs
-from node.runtime.http import HttpResponse
+from node.runtime.http_client import HttpResponse
 
 _PACKAGE_BYTES, _PACKAGE_OVERHEAD = 64 * 1024, 32
 

@@ -14,7 +14,7 @@ from node.migration.copy_back import CopyBack
 from node.migration.importer import RETURNED, RETURNED_ID, origin_of, source_version_of
 from node.migration.job import Job, Task
 from node.migration.key_diff import KeyDiff, VersionState
-from node.migration.outcome import Outcome
+from node.migration.key_outcome import KeyOutcome
 from node.migration.source import Source, SourceChanged
 from node.migration.source_existence import source_has
 from node.migration.source_versions import SourceVersion
@@ -27,7 +27,7 @@ from node.protocol import record as records
 from node.protocol.record import Record
 from node.runtime.ports import Clock
 
-_Work = Callable[[Job, Source, KeyDiff, Outcome], Awaitable[None]]
+_Work = Callable[[Job, Source, KeyDiff, KeyOutcome], Awaitable[None]]
 
 
 class TaskRunner:
@@ -57,13 +57,13 @@ class TaskRunner:
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def run(self, job: Job, source: Source, diff: KeyDiff) -> Outcome:
-        outcome = Outcome(diff.key)
+    async def run(self, job: Job, source: Source, diff: KeyDiff) -> KeyOutcome:
+        outcome = KeyOutcome(diff.key)
         if job.task is not Task.REPAIR or diff.key.startswith(job.prefix):
             await self._work[job.task](job, source, diff, outcome)
         return outcome
 
-    async def _copy(self, job: Job, source: Source, diff: KeyDiff, outcome: Outcome) -> None:
+    async def _copy(self, job: Job, source: Source, diff: KeyDiff, outcome: KeyOutcome) -> None:
         """Copies the newest version first, so that clients get the right one soonest.
 
         If that one cannot be copied, no older one is: clients would take it for the current version.
@@ -102,7 +102,7 @@ class TaskRunner:
             if one.version_id == NULL:
                 await self._drop(job.bucket, diff.key, one.record)
 
-    async def _switch(self, job: Job, source: Source, diff: KeyDiff, outcome: Outcome) -> None:
+    async def _switch(self, job: Job, source: Source, diff: KeyDiff, outcome: KeyOutcome) -> None:
         await self._copy(job, source, diff, outcome)
         for one in diff.deleted_at_source():
             try:
@@ -128,7 +128,7 @@ class TaskRunner:
             deadline=self._deadline(),
         )
 
-    async def _repair(self, job: Job, source: Source, diff: KeyDiff, outcome: Outcome) -> None:
+    async def _repair(self, job: Job, source: Source, diff: KeyDiff, outcome: KeyOutcome) -> None:
         """Copies what is missing, and corrects the copies that differ from the source."""
         await self._copy(job, source, diff, outcome)
         for one, state, record in diff.states():
@@ -179,7 +179,7 @@ class TaskRunner:
         return True
 
 
-def _count(outcome: Outcome, one: SourceVersion, copied: CopyResult) -> None:
+def _count(outcome: KeyOutcome, one: SourceVersion, copied: CopyResult) -> None:
     outcome.add(copied=1, copied_bytes=copied.size, etags=not copied.etag)
     if copied.lost:
         outcome.name(one.version, "; ".join(copied.lost))

@@ -12,11 +12,11 @@ from node.migration.importer import RETURNED, losses_of, origin_of
 from node.migration.job import ATTRIBUTES, Job, Task
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionState
+from node.migration.key_outcome import KeyOutcome
 from node.migration.key_scanner import local_versions
-from node.migration.outcome import Outcome
 from node.migration.source import Source
 from node.migration.source_versions import SourceVersion
-from node.model import cold
+from node.model import cold_storage
 from node.model.objects import ObjectReader
 from node.model.protection import initial_protection
 from node.model.versions import public_id
@@ -36,7 +36,7 @@ class Verifier:
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def run(self, job: Job, source: Source, diff: KeyDiff, outcome: Outcome) -> None:
+    async def run(self, job: Job, source: Source, diff: KeyDiff, outcome: KeyOutcome) -> None:
         if any(state not in _SETTLED for _, state, _ in diff.states()):
             diff = await self._refreshed(job, diff)
         order: list[str] = []
@@ -67,7 +67,7 @@ class Verifier:
         return replace(diff, local=local, deleted=frozenset(deleted))
 
     async def _compare(
-        self, job: Job, source: Source, one: SourceVersion, record: Record, outcome: Outcome
+        self, job: Job, source: Source, one: SourceVersion, record: Record, outcome: KeyOutcome
     ) -> None:
         if found := _listed_difference(one, record):
             outcome.name(one.version, found, different=1)
@@ -120,7 +120,7 @@ def stored_differences(there: Record, record: Record) -> list[str]:
     if RETURNED in record.system:  # the source chose its ETag, its checksum and its key
         return names
     if not losses_of(record):
-        names += comparison.layout_differences(there, cold.with_original_parts(record))
+        names += comparison.layout_differences(there, cold_storage.with_original_parts(record))
     return names if comparison.is_as_encrypted(there, record) else [*names, "encryption"]
 
 

@@ -33,7 +33,7 @@ from node.migration.tasks import TaskRunner, reason_of
 from node.model.versions import VERSIONING
 from node.objects.store import ObjectStore
 from node.observe.log import Log
-from node.quorum.sets import Cluster
+from node.quorum.erasure_sets import Cluster
 
 MIGRATION_AHEAD_PAGES = 10  # source pages counted between two ranges
 MIGRATION_RUN_S = 40.0

@@ -34,7 +34,7 @@ from node.observe.log import get_logger
 from node.observe.log import request_id as request_ids
 from node.observe.metrics.requests import RequestMetrics
 from node.runtime.ports import Clock, Rng
-from node.s3.errors import Fault, retry_headers
+from node.s3.errors import ErrorResponse, retry_headers
 
 _POLICY = ADMIN["query"]
 _SCOPE = SigningScope(services=("s3",), regions=frozenset({""}))
@@ -96,7 +96,7 @@ class MinioAdminApi:
         audit.set_result(request_id, status, error=code, sent_bytes=len(body))
         self._metrics.request(name, status, self._clock.monotonic() - began)
 
-    def _note(self, name: str, error: Exception, fault: Fault) -> None:
+    def _note(self, name: str, error: Exception, fault: ErrorResponse) -> None:
         if isinstance(error, Shed):
             self._metrics.shed("madmin")
         if fault.internal:

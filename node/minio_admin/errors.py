@@ -7,7 +7,7 @@ import msgspec
 from iam import errors as iam
 from node.errors import ClientError
 from node.s3 import errors as s3
-from node.s3.errors import Fault
+from node.s3.errors import ErrorResponse
 
 _STATUS = {
     "ImportRefused": 409,
@@ -35,19 +35,21 @@ _MESSAGES = {
 }
 
 
-def translate(error: BaseException) -> Fault:
+def translate(error: BaseException) -> ErrorResponse:
     for kinds, code in _DIRECTORY:
         if isinstance(error, kinds):
             message = _MESSAGES.get(code, str(error))
-            return Fault(code=code, status=_STATUS.get(code, 400), message=message)
+            return ErrorResponse(code=code, status=_STATUS.get(code, 400), message=message)
     if isinstance(error, ClientError) and (
         error.code in _STATUS or error.code not in s3.known_codes()
     ):
-        return Fault(code=error.code, status=_STATUS.get(error.code, 400), message=str(error))
+        return ErrorResponse(
+            code=error.code, status=_STATUS.get(error.code, 400), message=str(error)
+        )
     return s3.translate(error)
 
 
-def document(fault: Fault, *, resource: str, request_id: str) -> bytes:
+def document(fault: ErrorResponse, *, resource: str, request_id: str) -> bytes:
     return msgspec.json.encode(
         {
             "Code": fault.code,

@@ -11,7 +11,7 @@ from iam.directory import holder_of
 from iam.errors import MalformedPolicy, NoSuchPolicy, PolicyExists
 from iam.foreign_policies import built_in_shown, shown, translated_text
 from iam.model import Directory, Holder, Policy
-from node.minio_admin import names
+from node.minio_admin import policy_names
 from node.minio_admin.types import Call, Refused, invalid_argument, time
 
 
@@ -41,7 +41,7 @@ def text_of(policy: Policy) -> str:
 async def list_policies(call: Call) -> Any:
     allowed = await call.identities("iam:ListPolicies")
     return {
-        names.to_minio(name): msgspec.Raw(text_of(policy).encode())
+        policy_names.to_minio(name): msgspec.Raw(text_of(policy).encode())
         for name, policy in allowed.directory.policy_index.items()
         if allowed.may("iam:GetPolicyVersion", PolicyName=name)
     }
@@ -49,8 +49,10 @@ async def list_policies(call: Call) -> Any:
 
 async def get_policy(call: Call) -> Any:
     name = call["name"]
-    allowed = await call.identities("iam:GetPolicyVersion", PolicyName=names.from_minio(name))
-    found = allowed.directory.policy_index.get(names.from_minio(name))
+    allowed = await call.identities(
+        "iam:GetPolicyVersion", PolicyName=policy_names.from_minio(name)
+    )
+    found = allowed.directory.policy_index.get(policy_names.from_minio(name))
     if found is None:
         raise NoSuchPolicy(name)
     document = msgspec.Raw(text_of(found).encode())
@@ -62,7 +64,7 @@ async def get_policy(call: Call) -> Any:
 
 
 async def put(call: Call) -> None:
-    name, text = names.from_minio(call["name"]), to_stored(call.body)
+    name, text = policy_names.from_minio(call["name"]), to_stored(call.body)
 
     def action(current: Directory) -> str:
         return "iam:CreatePolicyVersion" if name in current.policy_index else "iam:CreatePolicy"
@@ -85,7 +87,7 @@ async def put(call: Call) -> None:
 
 
 async def remove(call: Call) -> None:
-    name = names.from_minio(call["name"])
+    name = policy_names.from_minio(call["name"])
     allowed = await call.identities("iam:DeletePolicy", PolicyName=name)
     await allowed.change(lambda directory: ops.remove_policy(directory, name))
 
@@ -94,7 +96,9 @@ async def remove(call: Call) -> None:
 async def replace(call: Call) -> None:
     """Replaces all policies attached to a user or group."""
     kind = "Group" if call.get("isGroup") == "true" else "User"
-    await _associate(call, kind, call["userOrGroup"], names.split(call.get("policyName")), None)
+    await _associate(
+        call, kind, call["userOrGroup"], policy_names.split(call.get("policyName")), None
+    )
 
 
 async def attach(call: Call) -> Any:
@@ -110,7 +114,7 @@ async def _change(call: Call, *, attaches: bool) -> Any:
     if bool(wanted.user) == bool(wanted.group):
         raise invalid_argument("specify either a user or a group")
     kind = "User" if wanted.user else "Group"
-    policies = names.split(",".join(wanted.policies))
+    policies = policy_names.split(",".join(wanted.policies))
     changed = await _associate(call, kind, wanted.user or wanted.group, policies, attaches)
     if not changed:
         raise Refused(
@@ -119,7 +123,7 @@ async def _change(call: Call, *, attaches: bool) -> Any:
         )
     member = "policiesAttached" if attaches else "policiesDetached"
     now_s = call.services.clock.now()
-    return {member: [names.to_minio(name) for name in changed], "updatedAt": time(now_s)}
+    return {member: [policy_names.to_minio(name) for name in changed], "updatedAt": time(now_s)}
 
 
 async def _associate(
@@ -165,7 +169,7 @@ async def entities(call: Call) -> Any:
     everything = not (users or groups or policies)
 
     def of(holder: Holder) -> list[str]:
-        return [names.to_minio(name) for name in holder.policies]
+        return [policy_names.to_minio(name) for name in holder.policies]
 
     sees_users, sees_groups = (
         [each for each in holders if allowed.may(f"iam:ListAttached{kind}Policies", **{f"{kind}Name": each.name})]
@@ -179,7 +183,7 @@ async def entities(call: Call) -> Any:
         ]
         for user in sees_users
     }
-    found = {names.to_minio(name) for name in directory.policy_index}
+    found = {policy_names.to_minio(name) for name in directory.policy_index}
     return {
         "timestamp": time(call.services.clock.now()),
         "userMappings": [

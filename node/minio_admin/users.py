@@ -10,7 +10,7 @@ from iam import directory as ops
 from iam import policies
 from iam.errors import NoSuchGroup, NoSuchUser
 from iam.model import Directory, User
-from node.minio_admin import names
+from node.minio_admin import policy_names
 from node.minio_admin.types import AuthorizedDirectory, Call, Refused, invalid_argument, time
 
 _ENABLED = {"": True, "enabled": True, "disabled": False}
@@ -39,7 +39,7 @@ def _shown(allowed: AuthorizedDirectory, user: User) -> dict[str, Any]:
     directory = allowed.directory
     sees = allowed.may("iam:ListAttachedUserPolicies", UserName=user.name)
     return {
-        "policyName": names.joined(user.policies) if sees else "",
+        "policyName": policy_names.joined(user.policies) if sees else "",
         "status": "enabled" if user.enabled else "disabled",
         "memberOf": [group.name for group in directory.groups_of.get(user.name, ())],
         "updatedAt": time(user.created_s),
@@ -76,7 +76,7 @@ async def put(call: Call) -> None:
         allowed.need("iam:CreateAccessKey", UserName=name)
         if before is not None:
             allowed.need("iam:DeleteAccessKey", UserName=name)
-    attached = names.split(wanted.policy)
+    attached = policy_names.split(wanted.policy)
     for policy in attached:
         allowed.need("iam:AttachUserPolicy", UserName=name, PolicyName=policy)
 
@@ -129,7 +129,7 @@ async def group(call: Call) -> Any:
         "name": name,
         "status": "enabled",
         "members": found.members,
-        "policy": names.joined(found.policies) if sees else "",
+        "policy": policy_names.joined(found.policies) if sees else "",
         "updatedAt": time(found.created_s),
     }
 

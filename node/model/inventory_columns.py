@@ -15,7 +15,7 @@ from urllib.parse import quote
 import msgspec
 
 from iam.model import canonical_id
-from node.model.cold import storage_class
+from node.model.cold_storage import storage_class
 from node.model.encryption import METHOD, Method
 from node.model.grants import ACL, grants_of
 from node.model.lifecycle_rules import Rule, expiry

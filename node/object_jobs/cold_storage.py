@@ -19,8 +19,8 @@ from dataclasses import dataclass
 
 import msgspec
 
-from node.buckets.documents import Documents
 from node.buckets.listing import Lister
+from node.buckets.system_documents import Documents
 from node.buckets.throttle import Throttle
 from node.config.feature_levels import COLD
 from node.errors import (
@@ -34,14 +34,14 @@ from node.errors import (
     TargetFailed,
 )
 from node.limits import COLD_GRACE_S, GIB, JOB_RETRY_INTERVAL_S, LIFECYCLE_CONCURRENCY
-from node.model import cold
-from node.model.cold import ColdLocation
+from node.model import cold_storage
+from node.model.cold_storage import ColdLocation
 from node.model.objects import ObjectReader
 from node.object_jobs.cold_transfer import ColdObjectMissing, ColdTransfer, Open, digests_of
 from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.protocol.record import Kind, Record
-from node.quorum.sets import SYSTEM_BUCKET, Cluster
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
 from node.remote_s3.client import AmbiguousRefusal, Endpoints
 from node.runtime.ports import Rng
 
@@ -67,7 +67,7 @@ class _ColdObject(msgspec.Struct, frozen=True):
     begun_s: float
 
 
-class _Sweep(msgspec.Struct, frozen=True):
+class _SweepProgress(msgspec.Struct, frozen=True):
     """The stored progress of the daily sweep. `after` is its cursor, or "" between sweeps."""
 
     day: int = 0
@@ -86,7 +86,7 @@ class ColdStatus:
 
 
 @dataclass(slots=True)
-class _Failures:
+class _UploadBackoff:
     """Consecutive failed uploads to one target. No upload is tried before `pause_until` (monotonic)."""
 
     count: int = 0
@@ -122,7 +122,7 @@ class ColdStorage:
         self._log = log
         self._day_s = day_s
         self._next_run_at = 0.0
-        self._failures: dict[str, _Failures] = {}  # by target
+        self._failures: dict[str, _UploadBackoff] = {}  # by target
         self._unusable: set[str] = set()  # targets that failed their last check
         self._sweep_problem = ""  # the last object that the current or last sweep failed on
         self._sweep_began = 0.0
@@ -145,7 +145,7 @@ class ColdStorage:
             )
         if not self._cluster.supports(COLD):
             return False
-        failures = self._failures.setdefault(target, _Failures())
+        failures = self._failures.setdefault(target, _UploadBackoff())
         if self._clock.monotonic() < failures.pause_until:
             raise TargetDown(failures.reason)
         record = await self._objects.version(bucket, key, version, deadline=self._deadline())
@@ -175,7 +175,7 @@ class ColdStorage:
         def leave(now: Record) -> Record:
             if _data_of(now) != _data_of(record) or self._clock.now() > begun_s + COLD_GRACE_S / 2:
                 raise PreconditionFailed()  # overwritten, or too close to being swept
-            return cold.transitioned(now, storage_class, location)
+            return cold_storage.transitioned(now, storage_class, location)
 
         await self._objects.cold.rewrite_record(
             bucket, key, version, leave, deadline=self._deadline()
@@ -233,7 +233,11 @@ class ColdStorage:
 
     async def _sweep(self, until: float) -> None:
         document = await self._documents.read(_SWEEP, deadline=self._deadline())
-        sweep = msgspec.json.decode(document.data, type=_Sweep) if document else _Sweep()
+        sweep = (
+            msgspec.json.decode(document.data, type=_SweepProgress)
+            if document
+            else _SweepProgress()
+        )
         self.status.objects, self.status.size_bytes = sweep.last_objects, sweep.last_bytes
         today, now = int(self._clock.now() / self._day_s), self._clock.monotonic()
         if not sweep.after:
@@ -245,7 +249,9 @@ class ColdStorage:
         while self._clock.monotonic() < until:
             names = await self._names(sweep.after)
             if not names:
-                await self._end_sweep(_Sweep(today, "", 0, 0, sweep.objects, sweep.size_bytes))
+                await self._end_sweep(
+                    _SweepProgress(today, "", 0, 0, sweep.objects, sweep.size_bytes)
+                )
                 return
             kept = await self._throttle.each(
                 names, self._sweep_object, concurrency=LIFECYCLE_CONCURRENCY, until=math.inf
@@ -259,7 +265,7 @@ class ColdStorage:
             )
             await self._write(_SWEEP, sweep)
 
-    async def _end_sweep(self, sweep: _Sweep) -> None:
+    async def _end_sweep(self, sweep: _SweepProgress) -> None:
         await self._write(_SWEEP, sweep)
         self.status.objects, self.status.size_bytes = sweep.last_objects, sweep.last_bytes
         now = self._clock.monotonic()
@@ -277,7 +283,7 @@ class ColdStorage:
             record = await self._objects.version(
                 there.bucket, there.key, there.version, deadline=self._deadline()
             )
-            location = None if record is None else cold.location_of(record)
+            location = None if record is None else cold_storage.location_of(record)
             if record is not None and location is not None and location.name == remote_name:
                 size = there.size
                 await self._maintain_restored_copy(there, location, record)
@@ -295,7 +301,7 @@ class ColdStorage:
         """Rewrites the version to supersede any record on an offline drive that still refers to the object `name`."""
 
         def same(now: Record) -> Record:
-            location = cold.location_of(now)
+            location = cold_storage.location_of(now)
             if location is not None and location.name == name:
                 raise PreconditionFailed()
             return now
@@ -317,17 +323,23 @@ class ColdStorage:
         self, there: _ColdObject, location: ColdLocation, record: Record
     ) -> None:
         """Deletes a restored copy that has expired, and completes a restore that was interrupted."""
-        until_s, name = cold.restore_expiry(record), (there.bucket, there.key, there.version)
+        until_s, name = (
+            cold_storage.restore_expiry(record),
+            (there.bucket, there.key, there.version),
+        )
         if until_s is None:
             return
 
         def expire(now: Record) -> Record:
             # The version may have been overwritten, or restored again, while the target was read.
-            if cold.location_of(now) != location or cold.restore_expiry(now) != until_s:
+            if (
+                cold_storage.location_of(now) != location
+                or cold_storage.restore_expiry(now) != until_s
+            ):
                 raise PreconditionFailed()
             if now.parts and _data_of(now) != _data_of(record):
                 raise PreconditionFailed()
-            return cold.without_restore(now)
+            return cold_storage.without_restore(now)
 
         with suppress(PreconditionFailed, NoSuchVersion, NoSuchBucket):  # it changed since
             if until_s > self._clock.now():
@@ -374,7 +386,7 @@ class ColdStorage:
 
 def _can_transition(record: Record) -> bool:
     """Inline objects are not transitioned: keeping them in their records costs less than a request."""
-    is_here = cold.location_of(record) is None and not record.inline
+    is_here = cold_storage.location_of(record) is None and not record.inline
     return record.kind == Kind.OBJECT and is_here and 0 < record.size <= MAX_COLD_BYTES
 
 

@@ -15,7 +15,7 @@ import xxhash
 
 from node.errors import CodedError, DataCorrupt, TargetFailed
 from node.limits import COLD_BLOCK_BYTES, MIB
-from node.model.cold import ColdLocation
+from node.model.cold_storage import ColdLocation
 from node.model.objects import ObjectReader
 from node.objects.cold_reader import ColdObjectReader
 from node.protocol.record import Record
@@ -55,7 +55,7 @@ class ColdReads:
 
 @dataclass(frozen=True, slots=True)
 class Digests:
-    """The checksums of one object's stored bytes. `sums` are those of node.model.cold.ColdLocation."""
+    """The checksums of one object's stored bytes. `sums` are those of node.model.cold_storage.ColdLocation."""
 
     md5: str
     sha256: str

@@ -22,8 +22,8 @@ from uuid import UUID
 
 import msgspec
 
-from node.buckets.documents import DocumentConflict, Documents
 from node.buckets.listing import Lister, decoded
+from node.buckets.system_documents import DocumentConflict, Documents
 from node.buckets.throttle import Throttle
 from node.buckets.version_listing import listed
 from node.errors import ClientError, HoldfastError
@@ -48,7 +48,7 @@ from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.observe.metrics.buckets import BucketMetrics
 from node.protocol.record import Record
-from node.quorum.sets import SYSTEM_BUCKET, Cluster
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
 from node.runtime.ports import Cpu, Rng
 
 INVENTORY_RETRY_S = 3600.0  # after a destination rejected a report

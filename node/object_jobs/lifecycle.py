@@ -16,7 +16,7 @@ from functools import partial
 
 import msgspec
 
-from node.buckets.documents import Documents
+from node.buckets.system_documents import Documents
 from node.buckets.throttle import Throttle
 from node.errors import ClientError, DataCorrupt, HoldfastError
 from node.limits import (
@@ -26,7 +26,7 @@ from node.limits import (
     LIFECYCLE_INTERVAL_S,
 )
 from node.model.buckets import BucketInfo
-from node.model.cold import location_of
+from node.model.cold_storage import location_of
 from node.model.lifecycle_rules import LIFECYCLE, Rule, class_due, due_ns, expiry, rules_of
 from node.model.listings import ListedVersion, UploadInfo
 from node.model.protection import ObjectLocked
@@ -36,7 +36,7 @@ from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.observe.metrics.buckets import BucketMetrics
 from node.protocol.record import Kind, Record
-from node.quorum.sets import Cluster
+from node.quorum.erasure_sets import Cluster
 
 LIFECYCLE_RUN_S = 50.0
 BUSY_EXPIRATION_BATCH = 10  # smaller batches keep client latency low

@@ -40,12 +40,12 @@ from node.protocol import record as records
 from node.protocol.record import Kind, Record
 from node.quorum.batches import call_slots
 from node.quorum.coordinator import Coordinator
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.quorum.group_commit import GroupCommitter, tombstone
 from node.quorum.lookup import Lookup
-from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
-from node.repair.pending import rank_of
 from node.repair.relocate import Relocator
 from node.repair.verify import verify_shards
+from node.repair.work_assignment import rank_of
 
 MOVE_CONCURRENCY = 4
 MOVE_RUN_S = 50.0

@@ -39,12 +39,12 @@ from node.model.replication import (
 )
 from node.model.replication_changes import changes_of, mark_behind, mark_delivered
 from node.model.versions import public_id, sort_key_of
-from node.object_jobs.delivery import Failure
+from node.object_jobs.event_delivery import DeliveryFailure
 from node.objects.store import ObjectStore
 from node.protocol.record import Kind, Part, Record
 from node.remote_s3.client import AmbiguousRefusal, Endpoints, RemoteBucket, UnknownEndpoint
 from node.remote_s3.object_metadata import Canned, RemoteMetadata, digests, headers_of, unexpired
-from node.runtime.http import HttpResponse
+from node.runtime.http_client import HttpResponse
 from node.runtime.ports import Clock
 
 REPLICATION_PART_TRIES = 3
@@ -57,7 +57,7 @@ _ETAG = re.compile(rb'<ETag>(?:&quot;|&#34;|")?([^<&"]+)')
 _MD5 = re.compile(r"[0-9a-f]{32}")
 
 
-class _Sent(NamedTuple):
+class _RemoteVersion(NamedTuple):
     """The ETag and the id of a version at the destination. Either may be empty."""
 
     etag: str
@@ -93,12 +93,12 @@ class Replicator:
         self._canned = canned
         self._failures: dict[str, str] = {}  # the last one of each destination that is failing
 
-    async def deliver(self, event: Event) -> Failure | None:
+    async def deliver(self, event: Event) -> DeliveryFailure | None:
         name, _, bucket = event.target.partition("/")
         try:
             there = self._endpoints.bucket(name, bucket)
         except UnknownEndpoint as error:
-            return Failure(str(error), affects_target=True)
+            return DeliveryFailure(str(error), affects_target=True)
         policy = JOBS["replicate"]
         try:
             await self._guard.run(
@@ -113,9 +113,9 @@ class Replicator:
             # An open circuit breaker must not hide the error that opened it.
             if isinstance(error, TargetFailed) or event.target not in self._failures:
                 self._failures[event.target] = f"the replication target {event.target} {error}"
-            return Failure(self._failures[event.target], affects_target=True)
+            return DeliveryFailure(self._failures[event.target], affects_target=True)
         except HoldfastError as error:
-            return Failure(
+            return DeliveryFailure(
                 f"{event.bucket}/{event.key} to {event.target}: {error}", affects_target=False
             )
         self._failures.pop(event.target, None)
@@ -231,19 +231,19 @@ class Replicator:
 
     async def _send_version(
         self, event: Event, there: RemoteBucket, record: Record, replica: Mapping[str, str]
-    ) -> _Sent:
+    ) -> _RemoteVersion:
         if event.key.startswith("/") and await there.is_minio():
             raise CodedError("InvalidRequest", "MinIO would drop the leading slash of this key")
         if record.kind == Kind.MARKER:
             await there.call("DELETE", event.key, headers=replica)
-            return _Sent("", "")
+            return _RemoteVersion("", "")
         headers = {**replica, **headers_of(record, await self._protection(event, record))}
         if "-" in record.etag:
             return await self._send_parts(event, there, record, headers)
         # The ETag of a migrated object need not be its MD5.
         md5 = record.parts[0].etag if record.parts else record.etag
         answer = await self._send_data(event, there, md5, record.checksums, headers)
-        return _Sent(answer.headers.get("etag", "").strip('"'), _version_id(answer))
+        return _RemoteVersion(answer.headers.get("etag", "").strip('"'), _version_id(answer))
 
     async def _is_current(self, event: Event) -> bool:
         current = await self._objects.version(
@@ -307,7 +307,7 @@ class Replicator:
 
     async def _send_parts(
         self, event: Event, there: RemoteBucket, record: Record, headers: dict[str, str]
-    ) -> _Sent:
+    ) -> _RemoteVersion:
         algorithm = next(iter(record.checksums), "")
         if algorithm:
             composite = "-" in record.checksums[algorithm]
@@ -337,7 +337,7 @@ class Replicator:
                     await there.call("DELETE", event.key, upload)
             raise
         etag = _ETAG.search(done.body)
-        return _Sent(etag[1].decode() if etag else "", _version_id(done))
+        return _RemoteVersion(etag[1].decode() if etag else "", _version_id(done))
 
     async def _send_part(
         self,

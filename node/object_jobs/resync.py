@@ -32,10 +32,10 @@ from node.model.replication import (
     states,
     with_states,
 )
-from node.object_jobs.delivery import Delivery
+from node.object_jobs.event_delivery import Delivery
 from node.objects.store import ObjectStore
 from node.observe.log import Log
-from node.quorum.sets import SYSTEM_BUCKET, Cluster
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
 
 MAX_RESYNC_BACKLOG = 2000  # the scan pauses while this many versions are queued
 RESYNC_INTERVAL_S = 86400.0

@@ -28,7 +28,7 @@ from node.model.encryption import KEY_ID, WRAPPED
 from node.objects.store import ObjectStore
 from node.protocol import record as records
 from node.protocol.record import Record
-from node.quorum.sets import SYSTEM_BUCKET
+from node.quorum.erasure_sets import SYSTEM_BUCKET
 
 REWRAP_STEP_S = 1.0  # a request starts no new work after this
 REWRAP_CONCURRENCY = 16
@@ -47,7 +47,7 @@ class KeyVersions(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Position:
+class RewrapCursor:
     """The cursor of a rewrap: a version or an open upload. An empty `key` is the start of the bucket.
 
     A bucket's uploads come before its versions, because an upload may become a version during the pass.
@@ -60,17 +60,17 @@ class Position:
 
 
 @dataclass(slots=True)
-class Step:
+class RewrapBatchResult:
     """`in_use` counts records by the key version that they were found under. `next` is None after the last step."""
 
     newest_version: int
-    next: Position | None
+    next: RewrapCursor | None
     in_use: Counter[int] = field(default_factory=Counter)
     rewrapped: int = 0
-    failures: list[tuple[Position, str]] = field(default_factory=list)
+    failures: list[tuple[RewrapCursor, str]] = field(default_factory=list)
 
 
-_Entry = tuple[Position, Mapping[str, str]]  # with the annotations of its record
+_Entry = tuple[RewrapCursor, Mapping[str, str]]  # with the annotations of its record
 
 
 class Rewrapper:
@@ -82,12 +82,12 @@ class Rewrapper:
         self._clock = objects.cases.writes.cluster.clock
 
     async def step(
-        self, key_id: str, after: Position | None, *, rewrap: bool, deadline: float
-    ) -> Step:
+        self, key_id: str, after: RewrapCursor | None, *, rewrap: bool, deadline: float
+    ) -> RewrapBatchResult:
         """Continues a pass after `after` for about REWRAP_STEP_S. Without `rewrap` it only counts."""
         until = self._clock.monotonic() + REWRAP_STEP_S
         newest = await self._keys.newest_version(key_id)
-        step = Step(newest, after or await self._next_bucket("", deadline))
+        step = RewrapBatchResult(newest, after or await self._next_bucket("", deadline))
 
         def is_over() -> bool:
             return self._clock.monotonic() >= until or len(step.failures) >= REWRAP_FAILURES
@@ -110,7 +110,12 @@ class Rewrapper:
         return step
 
     async def _visit(
-        self, step: Step, at: Position, system: Mapping[str, str], rewrap: bool, deadline: float
+        self,
+        step: RewrapBatchResult,
+        at: RewrapCursor,
+        system: Mapping[str, str],
+        rewrap: bool,
+        deadline: float,
     ) -> None:
         try:
             version = self._keys.version(base64.b64decode(system[WRAPPED]))
@@ -123,7 +128,7 @@ class Rewrapper:
         except ClientError as error:
             step.failures.append((at, str(error)))
 
-    async def _rewrap(self, at: Position, listed: Mapping[str, str], deadline: float) -> None:
+    async def _rewrap(self, at: RewrapCursor, listed: Mapping[str, str], deadline: float) -> None:
         wrapped = (await self._cases.writes.encrypter.renewed(listed))[WRAPPED]
 
         def change(record: Record) -> Record:
@@ -134,7 +139,9 @@ class Rewrapper:
         revise = self._uploads.revise if at.is_upload else self._objects.cold.rewrite_record
         await revise(at.bucket, at.key, at.id, change, deadline=deadline)
 
-    async def _page(self, after: Position, deadline: float) -> tuple[list[_Entry], Position | None]:
+    async def _page(
+        self, after: RewrapCursor, deadline: float
+    ) -> tuple[list[_Entry], RewrapCursor | None]:
         """Returns one page of entries and the position after them."""
         bucket = after.bucket
         entries: list[_Entry]
@@ -149,10 +156,10 @@ class Rewrapper:
                 deadline=deadline,
             )
             entries = [
-                (Position(bucket, True, each.key, each.upload_id), each.encryption)
+                (RewrapCursor(bucket, True, each.key, each.upload_id), each.encryption)
                 for each in uploads.uploads
             ]
-            return entries, entries[-1][0] if uploads.next_key else Position(bucket, False)
+            return entries, entries[-1][0] if uploads.next_key else RewrapCursor(bucket, False)
         page = await self._cases.version_lister.page(
             bucket,
             prefix="",
@@ -163,19 +170,19 @@ class Rewrapper:
             deadline=deadline,
         )
         entries = [
-            (Position(bucket, False, each.key, each.version_id), each.record.system)
+            (RewrapCursor(bucket, False, each.key, each.version_id), each.record.system)
             for each in page.versions
         ]
         if page.next_key:
             return entries, entries[-1][0]
         return entries, await self._next_bucket(bucket, deadline)
 
-    async def _next_bucket(self, after: str, deadline: float) -> Position | None:
+    async def _next_bucket(self, after: str, deadline: float) -> RewrapCursor | None:
         cursor: bytes | None = _BUCKETS + after.encode()
         while cursor is not None:
             found, cursor = await self._cases.lister.entries(
                 SYSTEM_BUCKET, prefix=_BUCKETS, after=cursor, limit=2, deadline=deadline
             )
             if found:
-                return Position(found[0].key.removeprefix(_BUCKETS).decode())
+                return RewrapCursor(found[0].key.removeprefix(_BUCKETS).decode())
         return None

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from node.errors import Unavailable
 from node.model.notifications import Event
-from node.object_jobs.delivery import Failure
+from node.object_jobs.event_delivery import DeliveryFailure
 
 EVENTS_POST_S = 10.0  # response timeout
 
@@ -24,9 +24,9 @@ class Webhooks:
         self.targets = targets
         self._post = post
 
-    async def deliver(self, event: Event) -> Failure | None:
-        def failure(text: str, *, affects_target: bool = True) -> Failure:
-            return Failure(f"the webhook {event.target} {text}", affects_target)
+    async def deliver(self, event: Event) -> DeliveryFailure | None:
+        def failure(text: str, *, affects_target: bool = True) -> DeliveryFailure:
+            return DeliveryFailure(f"the webhook {event.target} {text}", affects_target)
 
         address = self.targets.get(event.target)
         if address is None:

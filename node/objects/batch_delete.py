@@ -17,15 +17,15 @@ from node.limits import GROUP_DELETE_KEYS, GROUP_LOCK_S, SINGLE_WRITE_CONCURRENC
 from node.model.buckets import BucketInfo
 from node.model.objects import DeleteResult
 from node.model.versions import NULL, VERSIONING
+from node.objects.batch_delete_entry import BatchEntry, Group, is_safe_base
 from node.objects.batch_delete_versions import VersionBatchDeleter
-from node.objects.batch_entry import BatchEntry, Group, is_safe_base
 from node.protocol import record as records
 from node.protocol.record import Kind
 from node.quorum.coordinator import Coordinator
+from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.group_commit import GroupCommitter, PlannedWrite, tombstone
 from node.quorum.key_locks import resource_of
 from node.quorum.lookup import Lookup
-from node.quorum.sets import Cluster, SetView
 
 GROUP_CONCURRENCY = 2  # per request: one group is checked while the other commits
 

@@ -27,7 +27,7 @@ from node.model.versions import (
     public_id,
     sort_key_of,
 )
-from node.objects.batch_entry import BatchEntry, Group, is_safe_base
+from node.objects.batch_delete_entry import BatchEntry, Group, is_safe_base
 from node.objects.object_lock import document_name
 from node.objects.versions import (
     CLAIMED,
@@ -40,9 +40,9 @@ from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 from node.quorum.coordinator import RecordFactory
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.quorum.group_commit import GroupCommitter, Outcome, PlannedWrite, tombstone
 from node.quorum.lookup import Lookup, LookupResult
-from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 
 MAX_GROUP_COPY_BYTES = 4 * MIB  # inline shard bytes that a drive copies for one group
 _PAGES = 4  # pages of noncurrent versions scanned for one group

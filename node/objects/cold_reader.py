@@ -9,7 +9,7 @@ import xxhash
 
 from node.errors import DataCorrupt
 from node.limits import COLD_BLOCK_BYTES
-from node.model.cold import ColdLocation
+from node.model.cold_storage import ColdLocation
 from node.model.objects import MemoryCredit
 from node.protocol.record import Record
 

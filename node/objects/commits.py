@@ -12,7 +12,7 @@ from node.model.versions import VERSIONING
 from node.objects.versions import PlacedKey, Versions
 from node.protocol.record import Record
 from node.quorum.coordinator import Coordinator, RecordFactory
-from node.quorum.sets import SetView
+from node.quorum.erasure_sets import SetView
 
 
 class ObjectCommitter:

@@ -47,9 +47,9 @@ from node.objects.upload_records import ID_BYTES, UploadRecords, part_name, uplo
 from node.protocol import record as records
 from node.protocol.record import Kind, Part, Record
 from node.quorum.coordinator import Coordinator
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.quorum.lookup import Lookup
-from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
-from node.repair.parts import PartRepairer
+from node.repair.multipart_repair import PartRepairer
 from node.repair.relocate import Relocator
 from node.runtime.ports import Rng
 from node.shards.body_writer import BodyWriter

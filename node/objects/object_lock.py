@@ -16,14 +16,14 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
-from node.buckets.documents import DocumentConflict, Documents
 from node.buckets.listing import Lister
+from node.buckets.system_documents import DocumentConflict, Documents
 from node.errors import LockContended, NoSuchVersion
 from node.limits import COMMIT_ATTEMPTS
 from node.model.listings import ListedVersion
 from node.model.protection import Protection, initial_protection, parse_protection
 from node.protocol.record import Kind, Record
-from node.quorum.sets import SYSTEM_BUCKET
+from node.quorum.erasure_sets import SYSTEM_BUCKET
 from node.runtime.ports import Clock
 
 _PREFIX = "lock/"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.buckets.corruption import MonitoredReading, log_corrupt
-from node.buckets.encryption import DecryptedReading, Encrypter
+from node.buckets.corruption_reports import CorruptionReportingReader, log_corrupt
+from node.buckets.encryption import DecryptingReader, Encrypter
 from node.buckets.registry import BucketRegistry
 from node.errors import (
     DataCorrupt,
@@ -16,7 +16,7 @@ from node.errors import (
     NoSuchKey,
     NoSuchVersion,
 )
-from node.model import cold
+from node.model import cold_storage
 from node.model.encryption import METHOD
 from node.model.objects import ByteRange, ObjectReader
 from node.model.versions import shown_id
@@ -25,10 +25,10 @@ from node.objects.versions import PlacedKey, Versions
 from node.observe.metrics.integrity import IntegrityMetrics
 from node.protocol import drive_ops
 from node.protocol.record import Kind, Record, catalog_key
+from node.quorum.erasure_sets import Cluster
 from node.quorum.lookup import Lookup, LookupResult
-from node.quorum.sets import Cluster
 from node.shards.inline import inline_bytes
-from node.shards.reader import MemoryReading, ObjectReading
+from node.shards.reader import InMemoryReader, ShardedObjectReader
 from node.shards.streams import ShardSources
 
 
@@ -103,10 +103,10 @@ class Reader:
             self._report_corrupt(found, error)
             raise
         if object_key is not None:
-            reading = DecryptedReading(reading, object_key)
+            reading = DecryptingReader(reading, object_key)
         elif record.inline:
             return reading  # its bytes are in memory and verified
-        return MonitoredReading(reading, partial(self._report_corrupt, found))
+        return CorruptionReportingReader(reading, partial(self._report_corrupt, found))
 
     async def stored(
         self, found: LookupResult, start: int, end: int, *, deadline: float
@@ -117,7 +117,7 @@ class Reader:
         except DataCorrupt as error:
             self._report_corrupt(found, error)
             raise
-        return MonitoredReading(reading, partial(self._report_corrupt, found))
+        return CorruptionReportingReader(reading, partial(self._report_corrupt, found))
 
     def _report_corrupt(self, found: LookupResult, error: DataCorrupt) -> None:
         assert found.record is not None
@@ -134,13 +134,13 @@ class Reader:
 
         if record.inline:
             data = await inline_bytes(self._lookup, found, read_repair, deadline=deadline)
-            return MemoryReading(record, data, start, end)
-        location = None if record.parts else cold.location_of(record)
+            return InMemoryReader(record, data, start, end)
+        location = None if record.parts else cold_storage.location_of(record)
         if location is not None:
             return ColdObjectReader(
-                self._cold_data, cold.with_original_parts(record), location, start, end
+                self._cold_data, cold_storage.with_original_parts(record), location, start, end
             )
-        return ObjectReading(self._sources, found, start, end, read_repair)
+        return ShardedObjectReader(self._sources, found, start, end, read_repair)
 
     def _read_repair(self, found: LookupResult, slot: int, reason: str) -> None:
         """Counts a shard that could not be read, and queues a durable repair if it is corrupt or missing."""

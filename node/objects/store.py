@@ -39,7 +39,7 @@ from node.model.protection import Protection
 from node.model.replication import ResyncScan
 from node.objects.use_cases.buckets import BucketOperations
 from node.objects.use_cases.cold_storage import ColdStorageOperations
-from node.objects.use_cases.deleting import Deletes, Expiry
+from node.objects.use_cases.deleting import Deletes, ExpiringVersion
 from node.objects.use_cases.events import EventQueue
 from node.objects.use_cases.metadata import MetadataUpdates
 from node.objects.use_cases.multipart_uploads import Uploads
@@ -273,7 +273,7 @@ class ObjectStore:
         return await self.cases.deletes.expire(bucket, key, version, still, deadline=deadline)
 
     async def expire_all(
-        self, bucket: str, expiries: Sequence[Expiry], *, deadline: float
+        self, bucket: str, expiries: Sequence[ExpiringVersion], *, deadline: float
     ) -> list[HoldfastError | None]:
         return await self.cases.deletes.expire_all(bucket, expiries, deadline=deadline)
 

@@ -21,9 +21,9 @@ from node.model.listings import PartInfo, PartListing, UploadInfo, UploadListing
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 from node.quorum.coordinator import Coordinator
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.quorum.group_commit import GroupCommitter
 from node.quorum.lookup import Lookup
-from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 
 SWEEP_CONCURRENCY = 8  # concurrent cleanup writes
 SWEEP_DEADLINE_S = 30.0

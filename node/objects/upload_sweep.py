@@ -19,8 +19,8 @@ from node.errors import HoldfastError, NoSuchBucket
 from node.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX, UploadRecords, split_upload
 from node.protocol import record as records
 from node.protocol.record import Kind
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
 from node.quorum.lookup import Lookup
-from node.quorum.sets import SYSTEM_BUCKET, Cluster
 
 _PAGE = 1000
 

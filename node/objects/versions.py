@@ -43,14 +43,14 @@ from node.model.versions import (
     public_id,
     sort_key_of,
 )
-from node.objects.shared_data import Shards, SharedDataWriter
-from node.objects.source_ids import SourceIds
+from node.objects.metadata_commits import MetadataCommitter, Shards
+from node.objects.migrated_version_ids import MigratedVersionIndex
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 from node.quorum.coordinator import Coordinator, RecordFactory
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.quorum.lookup import Lookup, LookupResult
-from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 from node.repair.relocate import Relocator
 
 CLAIMED = "claimed"  # annotates a noncurrent version that is being promoted
@@ -128,7 +128,7 @@ class Versions:
         lookup: Lookup,
         writer: Coordinator,
         lister: Lister,
-        shared_data: SharedDataWriter,
+        shared_data: MetadataCommitter,
         relocator: Relocator,
     ) -> None:
         self._cluster = cluster
@@ -138,7 +138,7 @@ class Versions:
         self._lister = lister
         self._shared_data = shared_data
         self._relocator = relocator
-        self._source_ids = SourceIds(lister)
+        self._source_ids = MigratedVersionIndex(lister)
 
     # ---- writing --------------------------------------------------------------------------------
     async def replace(

@@ -16,7 +16,7 @@ import msgspec.yaml
 
 from node.observe.metrics import Metrics
 from node.observe.promql import Query, parse_duration
-from node.observe.samples import FINE_S, Labels, Window, scraped
+from node.observe.samples import FINE_S, Labels, SampleWindow, scraped
 from node.runtime.ports import Clock
 
 EVALUATION_INTERVAL_S = 15.0
@@ -59,7 +59,7 @@ class Alert(msgspec.Struct, array_like=True, frozen=True):
     since_s: float
 
 
-class Findings(NamedTuple):
+class EvaluationResult(NamedTuple):
     """The result of an evaluation. An alert is pending until its condition has held for the time in its rule."""
 
     firing: tuple[Alert, ...]
@@ -75,9 +75,9 @@ class RuleEvaluator:
         self._since: dict[tuple[Rule, Labels], float] = {}
         reads = [each for rule in self._rules for each in rule.query.lookback_s.items()]
         self.metric_names = {name for name, _ in reads}
-        self.window = Window({name for name, seconds in reads if seconds > FINE_S})
+        self.window = SampleWindow({name for name, seconds in reads if seconds > FINE_S})
 
-    def evaluate(self, now: float) -> Findings:
+    def evaluate(self, now: float) -> EvaluationResult:
         results = {
             (rule, labels): value
             for rule in self._rules
@@ -91,7 +91,7 @@ class RuleEvaluator:
             summary = self._summary(rule, labels, value)
             alert = Alert(rule.name, rule.severity, summary, self.window.time_s - age_s)
             (firing if age_s >= rule.hold_s else pending).append(alert)
-        return Findings(tuple(firing), tuple(pending))
+        return EvaluationResult(tuple(firing), tuple(pending))
 
     def _summary(self, rule: Rule, labels: Labels, value: float) -> str:
         fields = dict(labels, instance=self._instance, value=f"{value:.0f}")

@@ -13,12 +13,12 @@ from typing import NamedTuple
 import msgspec
 
 from node.limits import HISTORY_COARSE_S, HISTORY_FINE_S, HISTORY_HOURS, HISTORY_MINUTES
-from node.observe.families import CALL_BOUNDS_S, REQUEST_BOUNDS_S, Histograms
+from node.observe.metric_types import CALL_BOUNDS_S, REQUEST_BOUNDS_S, Histograms
 from node.observe.metrics import Metrics
 from node.runtime.ports import Clock
 
 
-class Interval(msgspec.Struct, array_like=True, frozen=True, gc=False):
+class IntervalStats(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The activity in `seconds` from the wall clock time `at_s`. Sent between nodes, so fields are only appended.
 
     `answers` and `syncs` are histograms over REQUEST_BOUNDS_S and CALL_BOUNDS_S, each with a final overflow bucket.
@@ -39,7 +39,7 @@ class HistoryPage(msgspec.Struct, array_like=True, frozen=True):
 
     now_s: float
     step_s: int
-    steps: tuple[Interval, ...]
+    steps: tuple[IntervalStats, ...]
 
 
 class _Totals(NamedTuple):
@@ -74,12 +74,12 @@ def _increase(before: tuple[int, ...], after: tuple[int, ...]) -> tuple[int, ...
     return tuple(new - old for old, new in zip(before, after, strict=True))
 
 
-class _Track:
+class _IntervalSeries:
     """The most recent intervals at one resolution."""
 
     def __init__(self, step_s: int, kept: int) -> None:
         self.step_s = step_s
-        self.steps: deque[Interval] = deque(maxlen=kept)
+        self.steps: deque[IntervalStats] = deque(maxlen=kept)
         self._number: int | None = None  # index of the current interval
         self._began = 0.0
         self._before: _Totals | None = None
@@ -93,8 +93,8 @@ class _Track:
             self._keep(self._step(self._number * self.step_s, now - self._began, before, after))
         self._number, self._began, self._before = number, now, after
 
-    def _step(self, at_s: int, seconds: float, before: _Totals, after: _Totals) -> Interval:
-        return Interval(
+    def _step(self, at_s: int, seconds: float, before: _Totals, after: _Totals) -> IntervalStats:
+        return IntervalStats(
             at_s,
             seconds,
             after.requests - before.requests,
@@ -105,7 +105,7 @@ class _Track:
             _increase(before.syncs, after.syncs),
         )
 
-    def _keep(self, step: Interval) -> None:
+    def _keep(self, step: IntervalStats) -> None:
         while self.steps and self.steps[-1].at_s >= step.at_s:  # the clock was set back
             self.steps.pop()
         self.steps.append(step)
@@ -115,8 +115,8 @@ class History:
     def __init__(self, metrics: Metrics, clock: Clock) -> None:
         self._metrics = metrics
         self._clock = clock
-        self._fine = _Track(HISTORY_FINE_S, HISTORY_MINUTES * 60 // HISTORY_FINE_S)
-        self._coarse = _Track(HISTORY_COARSE_S, HISTORY_HOURS * 3600 // HISTORY_COARSE_S)
+        self._fine = _IntervalSeries(HISTORY_FINE_S, HISTORY_MINUTES * 60 // HISTORY_FINE_S)
+        self._coarse = _IntervalSeries(HISTORY_COARSE_S, HISTORY_HOURS * 3600 // HISTORY_COARSE_S)
 
     def run_once(self) -> None:
         """Closes finished intervals. Call it several times per fine interval."""

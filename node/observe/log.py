@@ -16,7 +16,7 @@ import msgspec
 import structlog
 
 from node.limits import LOG_VALUE_CHARACTERS, MIB, RECENT_LOG_LINES
-from node.observe.recent import LogBuffer
+from node.observe.ring_buffers import LogBuffer
 
 RECENT_LOG_BYTES = 2 * MIB  # size limit of the in-memory log
 

@@ -12,10 +12,10 @@ import re
 from collections import deque
 from collections.abc import Callable
 
-from node.observe.samples import LONG_S, Labels, Vector, Window, quantile
+from node.observe.samples import LONG_S, Labels, SampleWindow, Vector, quantile
 
 Value = float | Vector
-Expression = Callable[[Window], Value]
+Expression = Callable[[SampleWindow], Value]
 
 _TOKEN = re.compile(r'"[^"]*"|[\w.]+|[=!<>]=|[=!]~|\S')
 _UNIT_S = {"s": 1, "m": 60, "h": 3600}
@@ -53,7 +53,7 @@ class Query:
         self._root = self._binary()
         self._expect("<end>")
 
-    def evaluate(self, window: Window) -> Vector:
+    def evaluate(self, window: SampleWindow) -> Vector:
         return _vector(self._root(window))
 
     def _accept(self, token: str) -> bool:
@@ -102,7 +102,7 @@ class Query:
                 self._accept(",")
         inner = self._parenthesized()
 
-        def aggregate(window: Window) -> Vector:
+        def aggregate(window: SampleWindow) -> Vector:
             groups: dict[Labels, list[float]] = {}
             for labels, value in _vector(inner(window)).items():
                 groups.setdefault(tuple(each for each in labels if each[0] in by), []).append(value)
@@ -166,7 +166,7 @@ def _vector(value: Value) -> Vector:
 def _combine(left: Expression, op: str, right: Expression) -> Expression:
     """Returns the expression `left op right`. Series match if all their labels are equal."""
 
-    def evaluate(window: Window) -> Value:
+    def evaluate(window: SampleWindow) -> Value:
         a, b = left(window), right(window)
         if not isinstance(a, dict):
             if not isinstance(b, dict):

@@ -25,7 +25,7 @@ def scraped(registry: CollectorRegistry, names: Iterable[str]) -> Samples:
     return found
 
 
-class Window:
+class SampleWindow:
     """A sliding window of samples. Only the metrics in `long` are kept for more than FINE_S."""
 
     def __init__(self, long: Iterable[str] = ()) -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
-from node.observe.families import Counters, Gauges, Histograms
+from node.observe.metric_types import Counters, Gauges, Histograms
 from node.observe.metrics import Metrics
 
 _MAIN_PROCESS_ONLY = frozenset(

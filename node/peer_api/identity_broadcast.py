@@ -10,14 +10,14 @@ from node.errors import HoldfastError
 from node.identity.ports import Broadcaster
 from node.identity.replica import announcement, applied
 from node.quorum.fan_out import FanOut
-from node.rpc.client import Peers
+from node.rpc.client import PeerClient
 from node.rpc.methods import Method
 
 
 class PeerBroadcast:
     """Broadcasts an identity version with Method.IDENTITY and counts the peers that applied it."""
 
-    def __init__(self, peers: Peers, membership: Membership) -> None:
+    def __init__(self, peers: PeerClient, membership: Membership) -> None:
         self._peers = peers
         self._membership = membership
 

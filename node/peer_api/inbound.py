@@ -338,11 +338,11 @@ class _Session:
         self.peer = peer
         self.incarnation = incarnation
         self.name = name
-        self.openings = auth.OpeningSeal(key)
+        self.openings = auth.StreamOpenAuthenticator(key)
         self.transfers: dict[_Transfer, None] = {}
         self._stream = stream
-        self._incoming = auth.Seal(key, auth.TO_CALLEE)
-        self._outgoing = auth.Seal(key, auth.TO_CALLER)
+        self._incoming = auth.MessageAuthenticator(key, auth.TO_CALLEE)
+        self._outgoing = auth.MessageAuthenticator(key, auth.TO_CALLER)
         self._replies: deque[tuple[int, bytes, str, str]] = deque()  # the fields of a Reply
         self._gate: asyncio.Future[None] | None = None
         self._running = 0

@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 
-class Outcome(enum.Enum):
+class ReadOutcome(enum.Enum):
     VERSION = "version"  # `epoch` is the version (it may be a tombstone)
     ABSENT = "absent"
     UNKNOWN = "unknown"  # `epoch` is in doubt: complete it, fence it or fail
@@ -25,7 +25,7 @@ class Outcome(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class ReportedEntry:
     """One entry in a drive's response."""
 
     epoch: bytes
@@ -40,12 +40,12 @@ class DriveResponse:
 
     highest: bytes
     floor: bytes
-    held: tuple[Held, ...]
+    held: tuple[ReportedEntry, ...]
 
 
 @dataclass(slots=True)
 class Verdict:
-    outcome: Outcome
+    outcome: ReadOutcome
     epoch: bytes = b""
     holders: frozenset[int] = frozenset()  # slots that hold `epoch`
     acceptors: int = 0  # responding drives that could still accept it
@@ -78,14 +78,14 @@ def evaluate_responses(
             default=b"",
         )
         if epoch <= floor:
-            return Verdict(Outcome.STALE, epoch, unanswered=unanswered, dead=tuple(dead))
+            return Verdict(ReadOutcome.STALE, epoch, unanswered=unanswered, dead=tuple(dead))
         holders = frozenset(
             slot for slot, a in answers.items() if any(h.epoch == epoch for h in a.held)
         )
         flagged = any(h.decided for a in answers.values() for h in a.held if h.epoch == epoch)
         if flagged or len(holders) >= write_quorum:
             return Verdict(
-                Outcome.VERSION, epoch, holders, 0, unanswered, tuple(dead), decided=flagged
+                ReadOutcome.VERSION, epoch, holders, 0, unanswered, tuple(dead), decided=flagged
             )
         acceptors = sum(
             1 for slot, a in answers.items() if slot not in holders and a.highest <= base
@@ -93,5 +93,5 @@ def evaluate_responses(
         if len(holders) + acceptors + unanswered < write_quorum:
             dead.append(epoch)
             continue
-        return Verdict(Outcome.UNKNOWN, epoch, holders, acceptors, unanswered, tuple(dead))
-    return Verdict(Outcome.ABSENT, unanswered=unanswered, dead=tuple(dead))
+        return Verdict(ReadOutcome.UNKNOWN, epoch, holders, acceptors, unanswered, tuple(dead))
+    return Verdict(ReadOutcome.ABSENT, unanswered=unanswered, dead=tuple(dead))

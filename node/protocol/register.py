@@ -5,7 +5,7 @@ from the newest committed one upward. For a key without entries, the drive's `fl
 Each transition is a pure function. The drive applies it in an atomic, synced catalog batch before replying.
 
     commit(X, base)  accept if X is present, or if highest <= base (add X, highest := X); otherwise reject
-                     (also accept a superseded X: node.storage_engine.catalog.superseded)
+                     (also accept a superseded X: node.storage_engine.catalog.superseded_commits)
     fence(E)         highest := max(highest, E)
     decided(X)       if X is present, flag it as committed and drop all older entries
     discard(X)       drop X; highest is unchanged
@@ -28,7 +28,7 @@ class EntryRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
     epoch: bytes
     base: bytes
     record: bytes
-    shard: bytes  # see node.storage_engine.catalog.rows.shard_field
+    shard: bytes  # see node.storage_engine.catalog.row_format.shard_field
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):
@@ -54,7 +54,7 @@ class Register(msgspec.Struct, frozen=True, gc=False):
         return None
 
 
-class Repaired(enum.IntEnum):
+class RepairTransition(enum.IntEnum):
     ADDED = 1
     PRESENT = 2
     BELOW_FLOOR = 3
@@ -98,22 +98,22 @@ def discard(register: Register, epoch: bytes) -> tuple[Register, tuple[Entry, ..
 
 def repair(
     register: Register, floor: bytes, entry: Entry
-) -> tuple[Register, tuple[Entry, ...], Repaired]:
+) -> tuple[Register, tuple[Entry, ...], RepairTransition]:
     """Adds a committed version that this drive missed. Returns the state, the dropped entries and the result."""
     assert entry.decided
     if entry.epoch <= floor and register.find(entry.epoch) is None:
-        return register, (), Repaired.BELOW_FLOOR
+        return register, (), RepairTransition.BELOW_FLOOR
     if any(e.decided and e.epoch > entry.epoch for e in register.entries):
-        return register, (), Repaired.SUPERSEDED
+        return register, (), RepairTransition.SUPERSEDED
     if register.find(entry.epoch) is not None:
         # The drive has this version. Only the commit flag, and possibly lost data, is new.
         others = tuple(e for e in register.entries if e.epoch != entry.epoch)
         state = Register(register.highest, tuple(sorted((*others, entry), key=lambda e: e.epoch)))
         state, gone = decided(state, entry.epoch)
-        return state, gone, Repaired.PRESENT
+        return state, gone, RepairTransition.PRESENT
     entries = tuple(sorted((*register.entries, entry), key=lambda e: e.epoch))
     state, gone = decided(Register(max(register.highest, entry.epoch), entries), entry.epoch)
-    return state, gone, Repaired.ADDED
+    return state, gone, RepairTransition.ADDED
 
 
 def collect(register: Register, floor: bytes, epoch: bytes) -> tuple[Register | None, bytes]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 
 from node.protocol import drive_ops
+from node.quorum.erasure_sets import Cluster, SetView, replies
 from node.quorum.fan_out import FanOut
-from node.quorum.sets import Cluster, SetView, replies
 
 SkipNode = Callable[[str], bool] | None
 

@@ -13,9 +13,9 @@ from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.quorum import messages
+from node.quorum.erasure_sets import Cluster, SetMember, SetView
 from node.quorum.fan_out import FanOut, ReadOnlyFuture
 from node.quorum.latencies import RequestKind
-from node.quorum.sets import Cluster, SetMember, SetView
 
 
 class ShardsMissing(OutcomeUnknown):

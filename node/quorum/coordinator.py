@@ -40,9 +40,9 @@ from node.protocol.record import Kind, Record
 from node.quorum import messages
 from node.quorum.commit_attempt import CommitAttempt
 from node.quorum.epoch_cache import BaseGuess, EpochCache
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.quorum.key_locks import KeyLocks, LockedKey, lock_class, resource_of, round_of
 from node.quorum.lookup import Lookup, LookupResult
-from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
 
 COMMIT_RESEND_DELAYS_S = (0.1, 0.2, 0.4)  # before resending a commit whose response was lost
 COMMIT_RESEND_WINDOW_S = 5.0  # lost votes are requested again for this long
@@ -451,10 +451,10 @@ class Coordinator:
     ) -> None:
         """Releases the lock and, for a `decided` attempt, sends the commit notification."""
         deadline = max(deadline, self._clock.monotonic() + FINISH_TIMEOUT_S)
-        notification = messages.Finish(release=locked.release)
+        notification = messages.CommitNotification(release=locked.release)
         if decided is not None:
             record = decided.record
-            notification = messages.Finish(
+            notification = messages.CommitNotification(
                 decided.key,
                 record.epoch,
                 decided.missed,

@@ -33,10 +33,10 @@ from node.protocol import record as records
 from node.protocol.record import Kind, Record
 from node.quorum.commit_attempt import CommitAttempt, ShardsMissing
 from node.quorum.coordinator import Coordinator, RecordFactory
+from node.quorum.erasure_sets import Cluster, SetView, replies
 from node.quorum.fan_out import FanOut
 from node.quorum.key_locks import LockedKey
 from node.quorum.lookup import Lookup
-from node.quorum.sets import Cluster, SetView, replies
 
 Name = tuple[str, str]  # bucket and key
 

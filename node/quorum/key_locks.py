@@ -25,9 +25,9 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.quorum import messages
 from node.quorum.epoch_cache import EpochCache
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, Reachability, SetMember, SetView
 from node.quorum.fan_out import FanOut
 from node.quorum.lookup import Lookup
-from node.quorum.sets import SYSTEM_BUCKET, Cluster, Reachability, SetMember, SetView
 
 
 class LockedKey(msgspec.Struct):
@@ -202,7 +202,9 @@ class KeyLocks:
 
     def release(self, servers: tuple[str, ...], release: bytes, deadline: float) -> None:
         members = [SetMember(node, (), ()) for node in servers]
-        self._cluster.finish(members, messages.Finish(release=release), deadline=deadline)
+        self._cluster.finish(
+            members, messages.CommitNotification(release=release), deadline=deadline
+        )
 
     async def read_epochs(
         self, view: SetView, key: bytes, locked: LockedKey, deadline: float

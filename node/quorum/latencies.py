@@ -9,7 +9,7 @@ typical, so it never raises that timeout.
 
 With sites, nodes are compared within their site, so distance does not make a node slow and the timeout of a remote
 site includes the round trip. A node that is faster than most nodes overall is not slow either, because those would
-replace it. A node alone at its site is never slow; node.observe.condition detects when it degrades.
+replace it. A node alone at its site is never slow; node.observe.failure_prediction detects when it degrades.
 """
 
 from __future__ import annotations

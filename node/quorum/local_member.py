@@ -52,7 +52,7 @@ class LocalMember:
         self._decided_due = False  # the notifications go with the next commit
 
     def prepare(
-        self, ask: messages.Prepare, lock: LockReply | None = None, *, deadline: float
+        self, ask: messages.PrepareRequest, lock: LockReply | None = None, *, deadline: float
     ) -> asyncio.Future[bytes]:
         """Locks the key and then reads it, so the read is not older than the grant. Returns an encoded Prepared.
 
@@ -65,11 +65,11 @@ class LocalMember:
                 return self._after_lock(answer, partial(self.prepare, ask, deadline=deadline))
             lock_reply = encode_lock(answer)
             if type(answer) is not Granted:
-                return _completed(messages.Prepared(lock_reply))
+                return _completed(messages.PrepareResponse(lock_reply))
         read = drive_ops.encode(drive_ops.Read(ask.key))
         return self._gate.call_group(
             [(drive, read) for drive in ask.drives],
-            lambda states: messages.encode(messages.Prepared(lock_reply, states)),
+            lambda states: messages.encode(messages.PrepareResponse(lock_reply, states)),
             operation="Read",
             deadline=deadline,
         )
@@ -185,7 +185,7 @@ class LocalMember:
         return made(tuple(found))
 
     # ---- commit notifications --------------------------------------------------------------------
-    def finish(self, ask: messages.Finish, *, deadline: float) -> None:
+    def finish(self, ask: messages.CommitNotification, *, deadline: float) -> None:
         """Handles a one-way FINISH message. The resolver recovers a lost one.
 
         The lock is released immediately. Notifications are batched for a few milliseconds into one operation per
@@ -229,7 +229,7 @@ class LocalMember:
             )
 
 
-def _completed(answer: messages.Prepared | messages.Replies) -> asyncio.Future[bytes]:
+def _completed(answer: messages.PrepareResponse | messages.Replies) -> asyncio.Future[bytes]:
     future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
     future.set_result(messages.encode(answer))
     return future

@@ -23,13 +23,19 @@ from node.errors import DeadlineExceeded, PlacementChanged, QuorumLost, Undecide
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
-from node.protocol.read_rules import DriveResponse, Held, Outcome, Verdict, evaluate_responses
+from node.protocol.read_rules import (
+    DriveResponse,
+    ReadOutcome,
+    ReportedEntry,
+    Verdict,
+    evaluate_responses,
+)
 from node.protocol.record import Kind, Record
 from node.quorum import messages
 from node.quorum.batches import SkipNode, call_slots
+from node.quorum.erasure_sets import Cluster, SetMember, SetView
 from node.quorum.fan_out import FanOut
 from node.quorum.latencies import RequestKind
-from node.quorum.sets import Cluster, SetMember, SetView
 
 _highest = attrgetter("highest")
 
@@ -122,12 +128,17 @@ class _Responses(msgspec.Struct):
             if len(flags) == len(self.states) and any(flags):
                 (epoch,), unanswered = quorums, self.view.n - len(flags)
                 holders = frozenset(self.states)
-                return Verdict(Outcome.VERSION, epoch, holders, 0, unanswered, decided=True)
+                return Verdict(ReadOutcome.VERSION, epoch, holders, 0, unanswered, decided=True)
         answers = {
             slot: DriveResponse(
                 state.highest,
                 state.floor,
-                tuple([Held(e.epoch, e.base, e.decided, quorums[e.epoch]) for e in state.entries]),
+                tuple(
+                    [
+                        ReportedEntry(e.epoch, e.base, e.decided, quorums[e.epoch])
+                        for e in state.entries
+                    ]
+                ),
             )
             for slot, state in self.states.items()
         }
@@ -191,7 +202,7 @@ class Lookup:
                     continue
                 self._check_quorum(asked)
             verdict = asked.evaluate()
-            if verdict.outcome is Outcome.VERSION:
+            if verdict.outcome is ReadOutcome.VERSION:
                 found = self._found(asked, verdict)
                 if inline and not self._readable(found):
                     if self._more(queue, fan_out) and self._clock.monotonic() < deadline:
@@ -211,11 +222,11 @@ class Lookup:
                         continue
                 self._cluster.check_placement(found.highest, view)
                 return found
-            if verdict.outcome is Outcome.ABSENT:
+            if verdict.outcome is ReadOutcome.ABSENT:
                 found = LookupResult(view, key, None, b"", asked.states, dead=verdict.dead)
                 self._cluster.check_placement(found.highest, view)
                 return found
-            if verdict.outcome is Outcome.STALE:
+            if verdict.outcome is ReadOutcome.STALE:
                 again = asked.clear(verdict.epoch)
                 await self._query_slots(asked, again, drive_ops.Read(key, True), deadline)
                 continue
@@ -297,9 +308,9 @@ class Lookup:
             if len(asked.states) < view.read_quorum:
                 continue
             verdict = asked.evaluate()
-            if verdict.outcome is Outcome.VERSION:
+            if verdict.outcome is ReadOutcome.VERSION:
                 one = self._found(asked, verdict)
-            elif verdict.outcome is Outcome.ABSENT:
+            elif verdict.outcome is ReadOutcome.ABSENT:
                 one = LookupResult(view, key, None, b"", asked.states, dead=verdict.dead)
             else:
                 continue

@@ -11,7 +11,7 @@ import msgspec
 from node.protocol.drive_ops import Shard
 
 
-class Prepare(msgspec.Struct, array_like=True, frozen=True):
+class PrepareRequest(msgspec.Struct, array_like=True, frozen=True):
     """Locks the key and then reads it on these drives, in one round. `lock` is a locks.messages request."""
 
     lock: bytes
@@ -19,7 +19,7 @@ class Prepare(msgspec.Struct, array_like=True, frozen=True):
     drives: tuple[bytes, ...]
 
 
-class Prepared(msgspec.Struct, array_like=True, frozen=True):
+class PrepareResponse(msgspec.Struct, array_like=True, frozen=True):
     """The response to Prepare. `lock` is the lock server's reply; `states` is empty if it refused."""
 
     lock: bytes
@@ -39,7 +39,7 @@ class CommitRequest(msgspec.Struct, array_like=True, frozen=True):
     lock: bytes = b""
 
 
-class Finish(msgspec.Struct, array_like=True, frozen=True):
+class CommitNotification(msgspec.Struct, array_like=True, frozen=True):
     """A one-way commit notification (`epoch` b"": only unlock). `release` is a locks.messages request or b""."""
 
     key: bytes = b""
@@ -99,10 +99,10 @@ class ShardReadHeader(msgspec.Struct, array_like=True, frozen=True):
 
 _encoder = msgspec.msgpack.Encoder()
 encode = _encoder.encode
-decode_prepare = msgspec.msgpack.Decoder(Prepare).decode
-decode_prepared = msgspec.msgpack.Decoder(Prepared).decode
+decode_prepare = msgspec.msgpack.Decoder(PrepareRequest).decode
+decode_prepared = msgspec.msgpack.Decoder(PrepareResponse).decode
 decode_commit = msgspec.msgpack.Decoder(CommitRequest).decode
-decode_finish = msgspec.msgpack.Decoder(Finish).decode
+decode_finish = msgspec.msgpack.Decoder(CommitNotification).decode
 decode_drive_ops = msgspec.msgpack.Decoder(DriveOpsRequest).decode
 decode_replies = msgspec.msgpack.Decoder(Replies).decode
 decode_in_place = msgspec.msgpack.Decoder(ZeroCopyReplies).decode

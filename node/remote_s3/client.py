@@ -23,8 +23,8 @@ from node.guard.guard import Guard
 from node.guard.policy import JOBS
 from node.limits import KIB
 from node.model.objects import Subresource
-from node.remote_s3.target_file import TargetFile
-from node.runtime.http import HttpResponse
+from node.remote_s3.credential_reload import CredentialReloader
+from node.runtime.http_client import HttpResponse
 from node.runtime.ports import Clock
 
 MAX_RESPONSE_BYTES = 64 * KIB
@@ -334,7 +334,7 @@ class Endpoints:
         send: Send,
         guard: Guard,
         clock: Clock,
-        file: TargetFile | None = None,
+        file: CredentialReloader | None = None,
     ) -> None:
         """`file` is the file that `remotes` were read from, if any."""
         self._file = file

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from urllib.parse import urlencode
 
 from node.errors import CodedError
-from node.model.cold import own_headers
+from node.model.cold_storage import own_headers
 from node.model.grants import ACL
 from node.model.objects import Subresource
 from node.model.protection import Protection

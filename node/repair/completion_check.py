@@ -15,7 +15,7 @@ from node.observe.log import Log
 from node.observe.metrics.repair import RepairMetrics
 from node.protocol import drive_ops
 from node.quorum.batches import call_slots
-from node.quorum.sets import Cluster
+from node.quorum.erasure_sets import Cluster
 from node.repair.queue import RepairQueue
 from node.repair.redundancy_scan import DegradedKey, RedundancyReport, RedundancyScanner
 

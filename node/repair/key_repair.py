@@ -27,13 +27,13 @@ from node.limits import (
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol.record import Kind, Part, Record
-from node.protocol.register import Repaired
+from node.protocol.register import RepairTransition
 from node.quorum.batches import SkipNode, call_slots
+from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.lookup import Lookup, LookupResult
-from node.quorum.sets import Cluster, SetView
-from node.runtime.arena import Arena, Share
+from node.runtime.arena import Arena, SlabQuota
 from node.shards import stripes
-from node.shards.staging import Row, ShardWriters, Stripe
+from node.shards.staging import ShardAssignment, ShardWriters, Stripe
 from node.shards.streams import ShardSources
 from node.shards.stripe_reader import StripeReader
 
@@ -306,7 +306,9 @@ class KeyRepairer:
         below: set[int] = set()
         for slot, reply in answers.items():
             if isinstance(reply, drive_ops.RepairDone):
-                refused = reply.verdict == Repaired.BELOW_FLOOR and not self._gone(found, slot)
+                refused = reply.verdict == RepairTransition.BELOW_FLOOR and not self._gone(
+                    found, slot
+                )
                 (below if refused else whole).add(slot)
         lacking = everyone - whole - below
         online_members = {
@@ -408,7 +410,8 @@ class KeyRepairer:
         if not lacking:
             return present
         rows = [
-            Row(row, view.shard_at(slot, record.rotation), slot) for row, slot in enumerate(lacking)
+            ShardAssignment(row, view.shard_at(slot, record.rotation), slot)
+            for row, slot in enumerate(lacking)
         ]
         staged = await self._stage(view, record, part, layout, rows, holders | present)
         return present | staged
@@ -419,7 +422,7 @@ class KeyRepairer:
         record: Record,
         part: Part,
         layout: StripeLayout,
-        rows: list[Row],
+        rows: list[ShardAssignment],
         holders: set[int],
     ) -> set[int]:
         writers = ShardWriters(
@@ -452,7 +455,7 @@ class KeyRepairer:
                 slab = await self._arena.alloc(
                     size * len(rows),
                     deadline=self._clock.monotonic() + BUFFER_WAIT_S,
-                    share=Share.CLIENT,
+                    share=SlabQuota.CLIENT,
                 )
                 try:
                     payloads, held = await reader.next(shards)

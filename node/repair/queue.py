@@ -1,8 +1,8 @@
 """Works through the repair queue, which lists the writes that some drives missed.
 
 The queue is stored on the drives, so it survives any failure. A commit leaves an in-doubt row, which the commit
-notification removes or turns into an entry that lists the missed slots (node.repair.resolve handles rows that stay
-in doubt). node.repair.pending assigns entries to nodes. Objects with the fewest spare shards come first. An entry
+notification removes or turns into an entry that lists the missed slots (node.repair.in_doubt_resolver handles rows that stay
+in doubt). node.repair.work_assignment assigns entries to nodes. Objects with the fewest spare shards come first. An entry
 is removed when its slots have the version, never merely because no error occurred, and only a redundancy scan
 confirms that repair is complete (node.repair.completion_check).
 """
@@ -14,9 +14,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from node import limits
-from node.buckets.documents import DocumentConflict
 from node.buckets.registry import BucketRegistry, write_renewed
 from node.buckets.repair_pause import PauseSwitch
+from node.buckets.system_documents import DocumentConflict
 from node.buckets.throttle import Throttle
 from node.drives.gate import DriveGate
 from node.errors import HoldfastError
@@ -28,9 +28,9 @@ from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 from node.quorum.coordinator import Coordinator
-from node.quorum.sets import Cluster, SetView
+from node.quorum.erasure_sets import Cluster, SetView
 from node.repair.key_repair import KeyRepairer, RepairResult, RepairTask
-from node.repair.pending import PendingQueue, QueuePage
+from node.repair.work_assignment import PendingQueue, QueuePage
 from node.runtime.ports import Clock
 
 # Minimum time for which a failed repair ranks behind all untried ones.

@@ -33,8 +33,8 @@ from node.observe.log import Log
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.quorum.batches import call_slots
-from node.quorum.sets import Cluster, SetView
-from node.repair import survivors
+from node.quorum.erasure_sets import Cluster, SetView
+from node.repair import quorum_loss_recovery
 from node.repair.key_repair import KeyRepairer, RepairResult, RepairTask, promises_needed
 
 REBUILD_CONCURRENCY = 4
@@ -246,11 +246,13 @@ class DriveRebuilder:
         if not progress.lacking or self._pause.paused:
             return
         keys = sorted(progress.lacking)
-        if survivors.are_too_few(self._cluster, view):
+        if quorum_loss_recovery.are_too_few(self._cluster, view):
             dropped = 0
             for begin in range(0, len(keys), REDUNDANCY_SCAN_PAGE):
                 page = keys[begin : begin + REDUNDANCY_SCAN_PAGE]
-                dropped += await survivors.resolve_by_survivors(self._cluster, view, page)
+                dropped += await quorum_loss_recovery.resolve_by_survivors(
+                    self._cluster, view, page
+                )
             if dropped:
                 self._log.warning(
                     "unreadable in-doubt writes discarded after drive loss",

@@ -24,7 +24,7 @@ from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
 from node.protocol.record import Kind, Record
 from node.quorum.batches import call_slots
-from node.quorum.sets import Cluster, SetView
+from node.quorum.erasure_sets import Cluster, SetView
 
 SCAN_PAGE_TIMEOUT_S = 5.0  # per page and drive
 SHARD_CHECK_BATCH = 8  # shard files of one drive per message
@@ -240,7 +240,7 @@ class RedundancyScanner:
     async def _pages(self, view: SetView, after: bytes) -> dict[int, drive_ops.RawPage]:
         """Returns a page from each drive, retrying late ones. Raises QuorumLost.
 
-        One drive sends its page and the others compare digests, as in node.buckets.scan_round.
+        One drive sends its page and the others compare digests, as in node.buckets.quorum_listing.
         """
         ask = drive_ops.ListEntries(after, REDUNDANCY_SCAN_PAGE)
         able = self._cluster.online(view) - self._cluster.rebuilding_slots(view)

@@ -20,19 +20,19 @@ from node.model.objects import ObjectReader
 from node.protocol import record as records
 from node.protocol.record import Kind, Part, Record
 from node.quorum.coordinator import Coordinator
+from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.lookup import Lookup, LookupResult
-from node.quorum.sets import Cluster, SetView
-from node.shards.bodies import ReadingBody
+from node.shards.bodies import CopySourceBody
 from node.shards.body_writer import BodyWriter, StoredBody
 from node.shards.inline import inline_bytes
-from node.shards.reader import MemoryReading, ObjectReading
+from node.shards.reader import InMemoryReader, ShardedObjectReader
 from node.shards.streams import ShardSources
 
 _UPLOAD_PARTS = records.catalog_key(records.SYSTEM_BUCKET, "part/")
 
 
 @dataclass(slots=True)
-class _Copy:
+class _StagedCopy:
     """The parts of a version, stored in its new erasure set but not yet committed."""
 
     parts: list[Part] = field(default_factory=list)
@@ -130,9 +130,9 @@ class Relocator:
 
     async def _copied(
         self, found: LookupResult, home: SetView, geometry: Geometry, turned: int, deadline: float
-    ) -> _Copy:
+    ) -> _StagedCopy:
         """Stores each part of the version in `home`, durably or as inline shards for the commit."""
-        record, copy = found.record, _Copy()
+        record, copy = found.record, _StagedCopy()
         assert record is not None
         # The completed object will refer to the shard files of an upload's part, however small the part is.
         may_inline = len(record.parts) == 1 and not found.key.startswith(_UPLOAD_PARTS)
@@ -146,9 +146,9 @@ class Relocator:
                 reading: ObjectReader
                 if record.inline:
                     data = await inline_bytes(self._lookup, found, deadline=deadline)
-                    reading = MemoryReading(record, data, 0, part.size)
+                    reading = InMemoryReader(record, data, 0, part.size)
                 else:
-                    reading = ObjectReading(
+                    reading = ShardedObjectReader(
                         self._sources, found, begin, begin + part.size, _nothing_to_do
                     )
                 try:
@@ -156,7 +156,7 @@ class Relocator:
                         home,
                         geometry,
                         turned,
-                        ReadingBody(reading),
+                        CopySourceBody(reading),
                         number=part.number,
                         may_inline=may_inline,
                         budget_s=SYNC_BUDGET_S,
@@ -176,7 +176,7 @@ class Relocator:
             raise
         return copy
 
-    def _abandon(self, home: SetView, copy: _Copy) -> None:
+    def _abandon(self, home: SetView, copy: _StagedCopy) -> None:
         for stored in copy.stored:
             self._body_writer.abandon(home, stored)
 

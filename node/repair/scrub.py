@@ -23,7 +23,7 @@ from node.observe.log import Log
 from node.observe.metrics.integrity import IntegrityMetrics
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault, ScrubState
-from node.quorum.sets import Cluster, SetView
+from node.quorum.erasure_sets import Cluster, SetView
 
 SCRUB_BYTES_PER_S = 16 * MIB  # per drive; less while clients are active
 SCRUB_CHUNK_BYTES = 4 * MIB  # verified in one operation

@@ -25,9 +25,9 @@ from node.observe.metrics.repair import RepairMetrics
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import TombstoneState
-from node.quorum.sets import SYSTEM_BUCKET, Cluster, SetView
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.repair.key_repair import KeyRepairer
-from node.repair.pending import rank_of
+from node.repair.work_assignment import rank_of
 
 COLLECT_PAGE = 256  # tombstones per set that a node drops in one run
 COLLECT_WAITING = 4096  # tombstones in their grace period

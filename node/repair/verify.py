@@ -9,8 +9,8 @@ from node.limits import REPAIR_DEADLINE_S
 from node.protocol import drive_ops
 from node.protocol.record import Part
 from node.quorum.batches import call_slots
+from node.quorum.erasure_sets import Cluster
 from node.quorum.lookup import LookupResult
-from node.quorum.sets import Cluster
 
 
 async def verify_shards(cluster: Cluster, found: LookupResult, bucket: str) -> None:

@@ -123,7 +123,7 @@ def wrong_secret(peer: str) -> PeerRefused:
     )
 
 
-class Seal:
+class MessageAuthenticator:
     """Adds or verifies the MAC and sequence number of messages in one direction of a session."""
 
     __slots__ = ("_counter", "_keyed")
@@ -155,7 +155,7 @@ class Seal:
         return digest.digest()
 
 
-class OpeningSeal:
+class StreamOpenAuthenticator:
     """Authenticates the Opening messages of byte streams. They may arrive in any order, each counter only once."""
 
     __slots__ = ("_counter", "_floor", "_key", "_seen")

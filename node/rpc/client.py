@@ -19,7 +19,7 @@ from node.rpc.auth import IncarnationTable
 from node.rpc.errors import PeerRefused
 from node.rpc.link import Identity, Link, LinkState
 from node.rpc.methods import LANES, LINK_LANES, Lane, Method
-from node.rpc.transfer import Download, Streams, Upload
+from node.rpc.transfer import Download, TransferManager, Upload
 from node.runtime.ports import Clock, Rng, Wire
 
 PATH = "peer"
@@ -48,7 +48,7 @@ def _ignore_activity(_peer: str) -> None:
     pass
 
 
-class Peers:
+class PeerClient:
     """Sends calls to the nodes named in `peers`. Any other node is treated as offline."""
 
     def __init__(
@@ -93,7 +93,7 @@ class Peers:
                 lane = LANES[method] if LANES[method] is not Lane.HEARTBEAT else Lane.CONTROL
                 target = guard.target("peer", peer, lane)
                 self._routes[(peer, method)] = (self.links[(peer, lane)], target)
-        self.streams = Streams(guard=guard, clock=clock, request_id=request_id)
+        self.streams = TransferManager(guard=guard, clock=clock, request_id=request_id)
 
     # ---- lifecycle ----
     def start(self) -> None:

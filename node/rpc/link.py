@@ -68,7 +68,7 @@ class Session:
 
     name: bytes
     connection: WireConnection
-    openings: auth.OpeningSeal
+    openings: auth.StreamOpenAuthenticator
 
 
 class _Outgoing(msgspec.Struct):
@@ -308,7 +308,9 @@ class Link:
                 raise TargetFailed(
                     f"{self.peer}: handshake timed out after {CONNECT_S[self.lane]:.3g} s"
                 ) from None
-            self.session = Session(name=name, connection=connection, openings=auth.OpeningSeal(key))
+            self.session = Session(
+                name=name, connection=connection, openings=auth.StreamOpenAuthenticator(key)
+            )
             self.state = LinkState.READY
             self._worked = True
             self._resend_unconfirmed()
@@ -365,11 +367,11 @@ class Link:
 
     async def _converse(self, stream: WireStream, key: bytes) -> None:
         writer = asyncio.get_running_loop().create_task(
-            self._write(stream, auth.Seal(key, auth.TO_CALLEE)),
+            self._write(stream, auth.MessageAuthenticator(key, auth.TO_CALLEE)),
             name=f"link writer {self.peer} {self.lane}",
         )
         try:
-            seal = auth.Seal(key, auth.TO_CALLER)
+            seal = auth.MessageAuthenticator(key, auth.TO_CALLER)
             while (message := await stream.receive()) is not None:
                 self._take(seal.open(message))
         finally:
@@ -392,7 +394,7 @@ class Link:
             else:
                 future.set_result(reply.payload)
 
-    async def _write(self, stream: WireStream, seal: auth.Seal) -> None:
+    async def _write(self, stream: WireStream, seal: auth.MessageAuthenticator) -> None:
         loop = asyncio.get_running_loop()
         try:
             while True:

@@ -33,7 +33,7 @@ UPLOAD_FINISH_S = 10.0  # the receiver syncs before it replies
 ENDING_WAIT_S = 0.5  # wait for the error from a receiver that closed early
 
 
-class Streams:
+class TransferManager:
     """Opens transfers and counts them against the upload and download limits."""
 
     def __init__(self, *, guard: Guard, clock: Clock, request_id: Callable[[], str]) -> None:
@@ -57,7 +57,12 @@ class _Transfer:
     name = ""
 
     def __init__(
-        self, streams: Streams, link: Link, target: Target, policy: CallPolicy, deadline: float
+        self,
+        streams: TransferManager,
+        link: Link,
+        target: Target,
+        policy: CallPolicy,
+        deadline: float,
     ) -> None:
         self.peer = link.peer
         self._streams = streams
@@ -258,7 +263,7 @@ class Download(_Transfer):
 
     def __init__(
         self,
-        streams: Streams,
+        streams: TransferManager,
         link: Link,
         target: Target,
         policy: CallPolicy,

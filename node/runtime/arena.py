@@ -30,7 +30,7 @@ CLIENT_SHARE = 0.625
 SPARE_SHARE = 0.25
 
 
-class Share(enum.IntEnum):
+class SlabQuota(enum.IntEnum):
     """The quota that a slab counts against."""
 
     CLIENT = 0
@@ -51,7 +51,7 @@ class Slab:
     __slots__ = ("_arena", "_pins", "_released", "_share", "_span_bytes", "offset", "view")
 
     def __init__(
-        self, arena: Arena, offset: int, nbytes: int, span_bytes: int, share: Share
+        self, arena: Arena, offset: int, nbytes: int, span_bytes: int, share: SlabQuota
     ) -> None:
         self._arena = arena
         self._share = share
@@ -119,7 +119,7 @@ class Arena:
         """Returns the number of waiting allocations."""
         return sum(map(len, self._queues))
 
-    def try_alloc(self, nbytes: int, share: Share = Share.PEER) -> Slab | None:
+    def try_alloc(self, nbytes: int, share: SlabQuota = SlabQuota.PEER) -> Slab | None:
         """Returns a slab, or None if there is no space or others in this share are waiting."""
         if self._queues[share]:
             return None
@@ -129,9 +129,11 @@ class Arena:
         """Returns an optional slab, or None if memory is scarce."""
         if self.waiting or self.free_bytes - nbytes < self.size_bytes * (1 - CLIENT_SHARE):
             return None
-        return self._take(nbytes, Share.SPARE)
+        return self._take(nbytes, SlabQuota.SPARE)
 
-    async def alloc(self, nbytes: int, *, deadline: float, share: Share = Share.PEER) -> Slab:
+    async def alloc(
+        self, nbytes: int, *, deadline: float, share: SlabQuota = SlabQuota.PEER
+    ) -> Slab:
         """Waits for a slab. Raises Shed if it can never fit or the queue is full, and DeadlineExceeded on timeout."""
         span = _span(nbytes)
         if span > self._limits[share]:
@@ -164,7 +166,7 @@ class Arena:
         os.close(self.descriptor)
 
     # ---- free ranges ----
-    def _take(self, nbytes: int, share: Share) -> Slab | None:
+    def _take(self, nbytes: int, share: SlabQuota) -> Slab | None:
         span = _span(nbytes)
         if self._used[share] + span > self._limits[share]:
             return None
@@ -183,7 +185,7 @@ class Arena:
             return Slab(self, offset, nbytes, span, share)
         return None
 
-    def _free(self, offset: int, span: int, share: Share) -> None:
+    def _free(self, offset: int, span: int, share: SlabQuota) -> None:
         self.free_bytes += span
         self._used[share] -= span
         index = bisect.bisect_left(self._offsets, offset)
@@ -200,7 +202,7 @@ class Arena:
         self._serve()
 
     def _serve(self) -> None:
-        for share in (Share.PEER, Share.CLIENT):
+        for share in (SlabQuota.PEER, SlabQuota.CLIENT):
             queue = self._queues[share]
             while queue:
                 nbytes, future = queue[0]

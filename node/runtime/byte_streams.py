@@ -43,31 +43,31 @@ _PORT_BYTES = 2
 _GREETING_BYTES = 16
 
 
-class Frame(enum.IntEnum):
+class FrameKind(enum.IntEnum):
     DATA = 0
     END = 1
     FAILED = 2  # carries the error
     OPEN = 3  # carries the stream kind
 
 
-_KINDS = frozenset(map(int, Frame))
+_KINDS = frozenset(map(int, FrameKind))
 
 
-class Pipe(asyncio.BufferedProtocol):
+class FramedConnection(asyncio.BufferedProtocol):
     """Sends and receives frames on one TCP connection. Supports one reader and one writer at a time."""
 
-    def __init__(self, made: Callable[[Pipe], None] | None = None) -> None:
+    def __init__(self, made: Callable[[FramedConnection], None] | None = None) -> None:
         self.lost = False
         self.on_lost: Callable[[], None] | None = None  # called if no reader or writer is waiting
         self.spare_since = 0.0
         self._made = made
         self._transport: asyncio.Transport | None = None
         self._head = memoryview(bytearray(_HEAD.size))
-        self._kind = Frame.DATA
+        self._kind = FrameKind.DATA
         self._body: bytearray | memoryview | None = None  # None while receiving a header
         self._room = self._head
         self._got = 0
-        self._frames: deque[tuple[Frame, bytes]] = deque()
+        self._frames: deque[tuple[FrameKind, bytes]] = deque()
         self._full = self._paused = False
         self._writer: asyncio.Future[None] | None = None
         self._reader: asyncio.Future[None] | None = None
@@ -100,7 +100,7 @@ class Pipe(asyncio.BufferedProtocol):
             self._transport.abort()
 
     # ---- out -----------------------------------------------------------------------------------------
-    async def send(self, kind: Frame, data: bytes | memoryview = b"") -> None:
+    async def send(self, kind: FrameKind, data: bytes | memoryview = b"") -> None:
         """Sends a frame and returns when the kernel has accepted all of it."""
         self.put(kind, data)
         if self._full:
@@ -113,7 +113,7 @@ class Pipe(asyncio.BufferedProtocol):
             finally:
                 self._writer = None
 
-    def put(self, kind: Frame, data: bytes | memoryview = b"") -> None:
+    def put(self, kind: FrameKind, data: bytes | memoryview = b"") -> None:
         """Sends a small frame without waiting."""
         if self.lost or self._transport is None:
             raise TargetFailed("the connection was lost")
@@ -127,7 +127,7 @@ class Pipe(asyncio.BufferedProtocol):
         _wake(self._writer)
 
     # ---- in ------------------------------------------------------------------------------------------
-    async def receive(self) -> tuple[Frame, bytes]:
+    async def receive(self) -> tuple[FrameKind, bytes]:
         while not self._frames:
             if self.lost or self._transport is None:
                 raise TargetFailed("the connection was lost")
@@ -156,7 +156,7 @@ class Pipe(asyncio.BufferedProtocol):
             if kind not in _KINDS or length > limits.PEER_MAX_MESSAGE_BYTES:
                 self.abort()
                 return
-            self._kind, self._body = Frame(kind), uncleared(length)
+            self._kind, self._body = FrameKind(kind), uncleared(length)
             if length:
                 self._room = memoryview(self._body)
                 return
@@ -174,10 +174,10 @@ def _wake(waiting: asyncio.Future[None] | None) -> None:
         waiting.set_result(None)
 
 
-def _message(kind: Frame, data: bytes) -> bytes | None:
-    if kind is Frame.DATA:
+def _message(kind: FrameKind, data: bytes) -> bytes | None:
+    if kind is FrameKind.DATA:
         return data
-    if kind is Frame.END:
+    if kind is FrameKind.END:
         return None
     raise TargetFailed(bytes(data).decode("utf-8", "replace"))
 
@@ -198,14 +198,14 @@ def _context(material: CertificateBundle, protocol: ssl._SSLMethod) -> ssl.SSLCo
 class AcceptedStream:
     """A WireStream that a peer opened. Aborting it also cancels its handler."""
 
-    def __init__(self, pipe: Pipe) -> None:
+    def __init__(self, pipe: FramedConnection) -> None:
         self.aborted = False
         self._pipe = pipe
         self._task = asyncio.current_task()
         self._ended = False
 
     async def send(self, message: bytes | memoryview) -> None:
-        await self._pipe.send(Frame.DATA, message)
+        await self._pipe.send(FrameKind.DATA, message)
 
     async def receive(self) -> bytes | None:
         if self._ended:
@@ -266,7 +266,7 @@ class Listener:
         material = None if self._certificates is None else self._certificates.material
         context = None if material is None else _context(material, ssl.PROTOCOL_TLS_SERVER)
         server = await asyncio.get_running_loop().create_server(
-            lambda: Pipe(self._made), sock=listening.dup(), ssl=context
+            lambda: FramedConnection(self._made), sock=listening.dup(), ssl=context
         )
         if self._server is not None:
             self._server.close()
@@ -283,7 +283,7 @@ class Listener:
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=STOP_S)
 
-    def _made(self, pipe: Pipe) -> None:
+    def _made(self, pipe: FramedConnection) -> None:
         if len(self._tasks) >= ACCEPTED:
             pipe.abort()
             return
@@ -291,14 +291,14 @@ class Listener:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _serve(self, pipe: Pipe) -> None:
+    async def _serve(self, pipe: FramedConnection) -> None:
         timeout_s = OPENING_S
         try:
-            pipe.put(Frame.DATA, self._greeting)
+            pipe.put(FrameKind.DATA, self._greeting)
             while True:
                 async with asyncio.timeout(timeout_s):
                     frame, kind = await pipe.receive()
-                if frame is not Frame.OPEN:
+                if frame is not FrameKind.OPEN:
                     return
                 await self._one(pipe, bytes(kind).decode("ascii", "replace"))
                 timeout_s = IDLE_S
@@ -307,13 +307,13 @@ class Listener:
         finally:
             pipe.abort()
 
-    async def _one(self, pipe: Pipe, kind: str) -> None:
+    async def _one(self, pipe: FramedConnection, kind: str) -> None:
         stream = AcceptedStream(pipe)
         pipe.on_lost = stream.abort
         try:
             await self._accept(kind, stream)
         except HoldfastError as error:
-            pipe.put(Frame.FAILED, f"{type(error).__name__}: {error}".encode())
+            pipe.put(FrameKind.FAILED, f"{type(error).__name__}: {error}".encode())
             raise
         except asyncio.CancelledError:
             if not stream.aborted:
@@ -321,14 +321,14 @@ class Listener:
             raise TargetFailed("closed by the other side") from None
         finally:
             pipe.on_lost = None
-        pipe.put(Frame.END)
+        pipe.put(FrameKind.END)
         async with asyncio.timeout(ENDING_S):
             while await stream.receive() is not None:
                 pass  # discard data that the handler did not read
 
 
 # ---- the dialling side ------------------------------------------------------------------------------
-class ByteLane:
+class TcpConnectionPool:
     """A pool of TCP connections to one peer's Listener."""
 
     def __init__(self, host: str, certificates: Certificates | None = None) -> None:
@@ -336,8 +336,8 @@ class ByteLane:
         self._certificates = certificates
         self._port = 0
         self._greeting = b""
-        self._spare: list[Pipe] = []
-        self._pipes: weakref.WeakSet[Pipe] = weakref.WeakSet()
+        self._spare: list[FramedConnection] = []
+        self._pipes: weakref.WeakSet[FramedConnection] = weakref.WeakSet()
 
     @property
     def is_usable(self) -> bool:
@@ -359,7 +359,7 @@ class ByteLane:
         for pipe in list(self._pipes):
             pipe.abort()
 
-    async def take(self) -> Pipe:
+    async def take(self) -> FramedConnection:
         """Returns an idle or new connection."""
         since = asyncio.get_running_loop().time() - SPARE_S
         while self._spare:
@@ -373,18 +373,18 @@ class ByteLane:
             self._port = 0  # use gRPC until the listener is found again
             raise
 
-    def give_back(self, pipe: Pipe) -> None:
+    def give_back(self, pipe: FramedConnection) -> None:
         if self.is_usable and len(self._spare) < SPARE:
             pipe.spare_since = asyncio.get_running_loop().time()
             self._spare.append(pipe)
         else:
             pipe.abort()
 
-    async def _connect(self, port: int) -> Pipe:
+    async def _connect(self, port: int) -> FramedConnection:
         context = None
         if self._certificates is not None:
             context = _context(self._certificates.material, ssl.PROTOCOL_TLS_CLIENT)
-        pipe = Pipe()
+        pipe = FramedConnection()
         try:
             async with asyncio.timeout(CONNECT_S):
                 await asyncio.get_running_loop().create_connection(
@@ -406,10 +406,10 @@ class ByteLane:
 class OpenedStream:
     """A WireStream to a peer. Its connection returns to the pool once both sides have ended it."""
 
-    def __init__(self, lane: ByteLane, kind: str) -> None:
+    def __init__(self, lane: TcpConnectionPool, kind: str) -> None:
         self._lane = lane
         self._kind = kind
-        self._pipe: Pipe | None = None
+        self._pipe: FramedConnection | None = None
         self._over = False  # aborted, or the connection was returned
         self._ended = False
         self._ahead: list[bytes | None] = []
@@ -420,8 +420,8 @@ class OpenedStream:
             if self._over:
                 self._pipe.abort()
             else:
-                self._pipe.put(Frame.OPEN, self._kind.encode())
-        await self._usable().send(Frame.DATA, message)
+                self._pipe.put(FrameKind.OPEN, self._kind.encode())
+        await self._usable().send(FrameKind.DATA, message)
 
     async def receive(self) -> bytes | None:
         if self._ahead:
@@ -437,7 +437,7 @@ class OpenedStream:
     async def end(self) -> None:
         if not self._ended:
             self._ended = True
-            self._usable().put(Frame.END)
+            self._usable().put(FrameKind.END)
 
     def abort(self) -> None:
         if not self._over:
@@ -445,7 +445,7 @@ class OpenedStream:
             if self._pipe is not None:
                 self._pipe.abort()
 
-    def _usable(self) -> Pipe:
+    def _usable(self) -> FramedConnection:
         if self._pipe is None or self._over:
             raise TargetFailed("stream aborted")
         return self._pipe
@@ -454,6 +454,6 @@ class OpenedStream:
         pipe = self._usable()
         if not self._ended:
             self._ended = True
-            pipe.put(Frame.END)
+            pipe.put(FrameKind.END)
         self._over = True
         self._lane.give_back(pipe)

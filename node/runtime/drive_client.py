@@ -3,7 +3,7 @@
 A process that exits is restarted with a backoff from DRIVE_RESPAWN_MIN_S to DRIVE_RESPAWN_MAX_S. A hung process is
 left running: it holds only its socket, catalog and pinned slabs, and a second one could not open the drive.
 
-Each worker has its own connection, passed to the process over a handoff socket (node.storage_engine.shared_server).
+Each worker has its own connection, passed to the process over a handoff socket (node.storage_engine.multi_worker_server).
 """
 
 from __future__ import annotations
@@ -192,7 +192,7 @@ class DriveProcess(DriveLink):
         self._pause_s = min(self._pause_s * 2, DRIVE_RESPAWN_MAX_S)
 
 
-class SharedDrive(DriveLink):
+class WorkerDriveClient(DriveLink):
     """A worker's connection to a drive process, which the main process starts and hands over."""
 
     def start(self) -> None:

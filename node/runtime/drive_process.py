@@ -19,8 +19,8 @@ import threading
 from node.config.drive_reserve import DriveReserve
 from node.storage_engine.ack_record import BYTES, AckRecord
 from node.storage_engine.message_reader import FramingError
+from node.storage_engine.multi_worker_server import MultiWorkerServer
 from node.storage_engine.server import Server
-from node.storage_engine.shared_server import SharedServer
 from node.storage_engine.store import DriveOptions
 
 
@@ -52,7 +52,7 @@ def main(arguments: list[str]) -> None:
     try:
         if "door" in given:  # the node has workers
             handoff = socket.socket(fileno=int(given["door"]))
-            SharedServer(options, connection, arena, ack_record, handoff).run()
+            MultiWorkerServer(options, connection, arena, ack_record, handoff).run()
         else:
             Server(options, connection, arena, ack_record).run()
     except FramingError as left:

@@ -27,7 +27,13 @@ from grpc import aio
 
 from node import limits
 from node.errors import HoldfastError, TargetFailed
-from node.runtime.byte_streams import CONNECT_S, AcceptedStream, ByteLane, Listener, OpenedStream
+from node.runtime.byte_streams import (
+    CONNECT_S,
+    AcceptedStream,
+    Listener,
+    OpenedStream,
+    TcpConnectionPool,
+)
 from node.runtime.grpc_tls import ServerCredentials, client_credentials
 from node.runtime.tls import Certificates
 
@@ -195,7 +201,7 @@ class GrpcConnection:
             )
         self._calls: dict[str, Any] = {}
         self._open = True
-        self.byte_lane = ByteLane(peer.rpartition(":")[0].strip("[]"), certificates)
+        self.byte_lane = TcpConnectionPool(peer.rpartition(":")[0].strip("[]"), certificates)
         self._look_at = 0.0
 
     def open(self, kind: str) -> GrpcStream | OpenedStream:

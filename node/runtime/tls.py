@@ -18,7 +18,7 @@ from cryptography import x509
 from node.config import text_files
 from node.config.tls import TlsFiles
 from node.errors import ConfigError
-from node.runtime.files import AsyncFileReader
+from node.runtime.file_reader import AsyncFileReader
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from iam.model import canonical_id
 from iam.sigv4 import AuthKind
 from node.model.buckets import BucketInfo
 from node.s3.messages import codec
-from node.s3.types import Level, Request
+from node.s3.types import Request, ResourceLevel
 
 _SECRETS = re.compile(r"(?i)\b(x-amz-signature|x-amz-security-token|signature)=[^&]*")
 _KINDS = {
@@ -88,7 +88,7 @@ def _operation(request: Request) -> str:
     if row.name in ("CopyObject", "UploadPartCopy"):
         return "REST.COPY.PART" if row.name == "UploadPartCopy" else "REST.COPY.OBJECT"
     names = [item.partition("=")[0] for item in row.query if item.partition("=")[0] != "list-type"]
-    what = "OBJECT" if row.level is Level.OBJECT else "BUCKET"
+    what = "OBJECT" if row.level is ResourceLevel.OBJECT else "BUCKET"
     if "partNumber" in names:
         what = "PART"
     elif "uploadId" in names:

@@ -40,7 +40,7 @@ _RATE_WINDOW_S = 1.0  # the release rate is measured over one or two such window
 _FOREVER_S = float("inf")
 
 
-class Traffic(StrEnum):
+class TrafficClass(StrEnum):
     """The traffic classes of the S3 port, as in node.guard.policy.S3_LANES."""
 
     READ = "read"  # responses up to SMALL_BODY_BYTES, and metadata reads
@@ -50,19 +50,19 @@ class Traffic(StrEnum):
     DOWNLOAD = "download"  # larger responses
 
 
-_TRANSFERS = frozenset({Traffic.UPLOAD, Traffic.DOWNLOAD})
+_TRANSFERS = frozenset({TrafficClass.UPLOAD, TrafficClass.DOWNLOAD})
 
 
-def classify(operation: Operation, body_bytes: int) -> tuple[Traffic, int]:
+def classify(operation: Operation, body_bytes: int) -> tuple[TrafficClass, int]:
     """Returns a request's traffic class and memory cost. A GET is reclassified once the object's size is known."""
     takes_data = operation.body is BodyKind.PAYLOAD
     if (takes_data and body_bytes > limits.MIB) or "x-amz-copy-source" in operation.headers:
-        return Traffic.UPLOAD, limits.UPLOAD_BYTES
+        return TrafficClass.UPLOAD, limits.UPLOAD_BYTES
     if operation.name.startswith("List"):
-        return Traffic.LIST, LIST_BYTES
+        return TrafficClass.LIST, LIST_BYTES
     if operation.method in ("GET", "HEAD", "OPTIONS"):
-        return Traffic.READ, limits.REQUEST_BYTES
-    return Traffic.WRITE, limits.REQUEST_BYTES + BODY_COPIES * body_bytes
+        return TrafficClass.READ, limits.REQUEST_BYTES
+    return TrafficClass.WRITE, limits.REQUEST_BYTES + BODY_COPIES * body_bytes
 
 
 class Permit:
@@ -166,7 +166,7 @@ class ClassQueue:
     """The permits and the wait queue of one traffic class."""
 
     def __init__(
-        self, traffic: Traffic, lane: AdmissionClass, memory_bytes: int, clock: Clock
+        self, traffic: TrafficClass, lane: AdmissionClass, memory_bytes: int, clock: Clock
     ) -> None:
         capacity = int(memory_bytes * lane.share)
         self.traffic = traffic
@@ -319,7 +319,8 @@ class Admission:
         self._clock = clock
         self._observer = observer
         self.queues = {
-            traffic: ClassQueue(traffic, lanes[traffic], memory_bytes, clock) for traffic in Traffic
+            traffic: ClassQueue(traffic, lanes[traffic], memory_bytes, clock)
+            for traffic in TrafficClass
         }
 
     @property
@@ -332,7 +333,7 @@ class Admission:
         """The number of clients that are slow enough to be evicted."""
         return sum(len(queue.slow()) for queue in self.queues.values())
 
-    async def enter(self, traffic: Traffic, cost_bytes: int, size_bytes: int) -> Permit:
+    async def enter(self, traffic: TrafficClass, cost_bytes: int, size_bytes: int) -> Permit:
         """Returns a permit for the request in the current task. Raises Shed if none is available in time.
 
         `cost_bytes` is the memory that it may need, and `size_bytes` the amount that its client transfers.
@@ -344,18 +345,18 @@ class Admission:
         queue.clients.add(client)
         return client
 
-    def would_reject(self, traffic: Traffic, cost_bytes: int) -> bool:
+    def would_reject(self, traffic: TrafficClass, cost_bytes: int) -> bool:
         """Returns whether `enter` would reject the request immediately."""
         queue = self.queues[traffic]
         return queue.would_reject(queue.weight_of(cost_bytes))
 
-    def refusal(self, traffic: Traffic) -> Shed:
+    def refusal(self, traffic: TrafficClass) -> Shed:
         """Counts an early rejection and returns its error."""
         self._observer.refused(traffic)
         return Shed(f"no permit for {traffic} requests is expected in time")
 
     async def move(
-        self, client: Permit, traffic: Traffic, cost_bytes: int, size_bytes: int
+        self, client: Permit, traffic: TrafficClass, cost_bytes: int, size_bytes: int
     ) -> None:
         """Moves a request to another class. It keeps its old permit until it has the new one."""
         queue = self.queues[traffic]

@@ -18,14 +18,14 @@ from node import limits
 from node.config.settings import Settings
 from node.guard.bulkhead import Bulkhead
 from node.guard.guard import Guard
-from node.guard.memory import divide
+from node.guard.memory_budget import divide
 from node.guard.policy import S3_OPERATIONS
 from node.http.asgi import Receive, Scope, Send
 from node.identity.service import Identity
 from node.objects.store import ObjectStore
 from node.observe.health import Health
 from node.observe.metrics.requests import RequestMetrics
-from node.observe.recent import RingBuffer, TracedRequest
+from node.observe.ring_buffers import RingBuffer, TracedRequest
 from node.runtime.ports import Clock, Rng
 from node.s3.authorization.access import Access
 from node.s3.local_client import LocalS3Client
@@ -43,7 +43,7 @@ _NO = frozenset({"", "0", "false", "no", "off"})
 HealthResult = tuple[bool, dict[str, Any]]
 
 
-class OtherApi(Protocol):
+class CohostedApi(Protocol):
     """Another API on the S3 port: node.iam_api at the root path, or node.minio_admin below /minio/."""
 
     def takes(self, scope: Scope) -> bool: ...
@@ -56,10 +56,10 @@ class S3App(FastAPI):
     pipeline: S3Pipeline
     services: Services
     local_client: LocalS3Client  # for the console and the admin APIs
-    query: OtherApi | None = None
-    madmin: OtherApi | None = None
+    query: CohostedApi | None = None
+    madmin: CohostedApi | None = None
     own_paths: frozenset[str]
-    relay: OtherApi | None = None  # forwards health and metrics requests to the main process
+    relay: CohostedApi | None = None  # forwards health and metrics requests to the main process
     domains: tuple[str, ...]
 
     def refuses(self, scope: Scope) -> bool:

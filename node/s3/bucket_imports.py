@@ -24,8 +24,8 @@ from node.model.buckets import NO_SETTINGS, BucketInfo, Quota
 from node.model.encryption import DEFAULT_ENCRYPTION
 from node.model.protection import OBJECT_LOCK
 from node.objects.store import ObjectStore
-from node.s3 import foreign_settings as foreign
-from node.s3.foreign_settings import Loss, Setting
+from node.s3 import imported_settings as foreign
+from node.s3.imported_settings import SettingKind, UnsupportedSetting
 
 _VERSIONING, _LOCK = "versioning.xml", "object-lock.xml"
 # The file, its setting and its title, in the order in which they depend on each other.
@@ -53,7 +53,7 @@ class _Quota(msgspec.Struct):
     requests: int = 0
 
 
-class DraftStore:
+class DryRunStore:
     """Wraps the object store and keeps all bucket changes in memory."""
 
     def __init__(self, store: ObjectStore) -> None:
@@ -176,11 +176,11 @@ class BucketClient(Protocol):
 
 
 class BucketImporter:
-    """Stages an import in a DraftStore and then commits it. `client` must operate on `draft`."""
+    """Stages an import in a DryRunStore and then commits it. `client` must operate on `draft`."""
 
     def __init__(
         self,
-        draft: DraftStore,
+        draft: DryRunStore,
         client: BucketClient,
         scope: Scope,
         caller: Caller,
@@ -252,7 +252,9 @@ class BucketImporter:
                 f"replication of {bucket}: configure it again, with targets from HOLDFAST_REPLICATION_TARGETS"
             )
 
-    async def _take(self, what: str, bucket: str, work: Awaitable[list[Loss]]) -> None:
+    async def _take(
+        self, what: str, bucket: str, work: Awaitable[list[UnsupportedSetting]]
+    ) -> None:
         settings = self._draft.buckets[bucket].settings
         try:
             self.lost += [f"{what}: {loss.reason}" for loss in await work]
@@ -262,8 +264,8 @@ class BucketImporter:
             self.done.append(what)
 
     async def _apply(
-        self, bucket: str, setting: Setting, text: bytes, of_minio: bool
-    ) -> list[Loss]:
+        self, bucket: str, setting: SettingKind, text: bytes, of_minio: bool
+    ) -> list[UnsupportedSetting]:
         async def put(operation: str, document: bytes) -> None:
             await self._client.configure(
                 self._scope, self._caller, operation, bucket, document, deadline=self._deadline
@@ -288,7 +290,7 @@ class BucketImporter:
         self._new_keys.append(name)
         self.done.append(f"master key {name}")
 
-    async def _limit(self, bucket: str, files: Mapping[str, str]) -> list[Loss]:
+    async def _limit(self, bucket: str, files: Mapping[str, str]) -> list[UnsupportedSetting]:
         wanted = quota_in(files)
         if wanted.size_bytes and wanted != quota_of(self._draft.buckets[bucket].settings):
             if not self._options.quotas:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from xml.etree.ElementTree import Element
 
 from node.errors import CodedError
-from node.s3.messages import documents, grammar
+from node.s3.messages import grammar, xml_bodies
 from node.s3.messages.codec import Headers, text_header
 
 # A signed query parameter of a presigned URL. It allows one origin to use the URL regardless of the bucket's CORS
@@ -66,7 +66,7 @@ def is_presigned_origin(query: Mapping[str, str], origin: str | None) -> bool:
 
 def rules_of(document: Element) -> tuple[Rule, ...]:
     """Returns the rules of a CORSConfiguration that matches GRAMMAR. Raises InvalidRequest or MalformedXML."""
-    found = tuple(_rule(element) for element in documents.children(document, "CORSRule"))
+    found = tuple(_rule(element) for element in xml_bodies.children(document, "CORSRule"))
     if len(found) > MAX_RULES:
         raise CodedError("InvalidRequest", f"There cannot be more than {MAX_RULES} CORS rules")
     return found
@@ -89,7 +89,7 @@ def _rule(element: Element) -> Rule:
             )
     age = grammar.text(element, "MaxAgeSeconds").strip()
     if age and not (age.isascii() and age.isdigit() and len(age) < 10):
-        raise documents.malformed("MaxAgeSeconds must be a non-negative integer")
+        raise xml_bodies.malformed("MaxAgeSeconds must be a non-negative integer")
     return Rule(
         origins=tuple(origins),
         methods=tuple(methods),

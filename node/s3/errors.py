@@ -110,7 +110,7 @@ _UNAVAILABLE: tuple[tuple[type[node_errors.Unavailable], str, str], ...] = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Fault:
+class ErrorResponse:
     """An error as the client sees it. `details` become elements of the document."""
 
     code: str
@@ -132,7 +132,7 @@ _ELEMENTS = {
 }
 
 # Not 503, because clients would retry it for a long time without success.
-_FULL = Fault(
+_FULL = ErrorResponse(
     code="StorageFull",
     status=507,
     message="Too many drives are full, so the write was not acknowledged. Reads and deletes still "
@@ -149,17 +149,17 @@ def known_codes() -> frozenset[str]:
     return frozenset(_STATUS)
 
 
-def translate(error: BaseException) -> Fault:
+def translate(error: BaseException) -> ErrorResponse:
     """Returns the client's view of `error`. An unexpected exception becomes InternalError, without details."""
     if isinstance(error, node_errors.ClientError):
-        return Fault(
+        return ErrorResponse(
             code=error.code,
             status=status_of(error.code),
             message=str(error),
             details={_ELEMENTS.get(name, name): value for name, value in error.data.items()},
         )
     if isinstance(error, AuthError):
-        return Fault(
+        return ErrorResponse(
             code=error.code,
             status=status_of(error.code),
             message=error.message,
@@ -168,7 +168,7 @@ def translate(error: BaseException) -> Fault:
     if isinstance(error, node_errors.Unavailable) and error.drives_full:
         return replace(_FULL, reason=str(error))
     if isinstance(error, node_errors.VaultUnavailable):
-        return Fault(
+        return ErrorResponse(
             code="ServiceUnavailable",
             status=503,
             message=f"The master key is unavailable: {error}. Please retry.",
@@ -177,14 +177,14 @@ def translate(error: BaseException) -> Fault:
         )
     for kind, code, message in _UNAVAILABLE:
         if isinstance(error, kind):
-            return Fault(
+            return ErrorResponse(
                 code=code,
                 status=503,
                 message=message,
                 retry_after_s=max(1, error.retry_after_s),
                 reason=str(error),
             )
-    return Fault(
+    return ErrorResponse(
         code="InternalError",
         status=500,
         message="We encountered an internal error. Please try again.",
@@ -200,14 +200,14 @@ def retry_headers(seconds: int) -> list[tuple[bytes, bytes]]:
     return [(b"Retry-After", b"%d" % seconds), (b"x-amz-retry-after", b"%d" % (seconds * 1000))]
 
 
-def control_document(fault: Fault, *, request_id: str, host_id: str) -> bytes:
+def control_document(fault: ErrorResponse, *, request_id: str, host_id: str) -> bytes:
     """Returns an S3 Control error document, which nests the error one level deeper."""
     error = fields(Code=fault.code, Message=legal(fault.message))
     content = fields(Error=error, RequestId=request_id, HostId=host_id)
     return element("ErrorResponse", content).encode()
 
 
-def error_document(fault: Fault, *, resource: str, request_id: str, host_id: str) -> bytes:
+def error_document(fault: ErrorResponse, *, resource: str, request_id: str, host_id: str) -> bytes:
     """Returns an S3 error document. Code and Message come before the details."""
     return element(
         "Error",

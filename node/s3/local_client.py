@@ -29,16 +29,16 @@ from node.observe.log import request_id as request_ids
 from node.s3 import errors
 from node.s3.access_log import line_of
 from node.s3.authorization import acl
-from node.s3.bucket_imports import BucketImporter, DraftStore, ImportResult
-from node.s3.handlers import objects, rewriting
+from node.s3.bucket_imports import BucketImporter, DryRunStore, ImportResult
+from node.s3.handlers import objects, rewrite_in_place
 from node.s3.handlers.buckets import delete as delete_bucket
 from node.s3.handlers.buckets import seen_by
 from node.s3.handlers.steps.execution import authorize, perform
-from node.s3.handlers.steps.records import head_record
+from node.s3.handlers.steps.object_records import head_record
 from node.s3.messages import header_support
 from node.s3.operations.table import OPERATIONS
 from node.s3.routing import header_map
-from node.s3.types import BodyKind, Level, Operation, Reply, Request, Services
+from node.s3.types import BodyKind, Operation, Reply, Request, ResourceLevel, Services
 
 _ROWS: Mapping[str, Operation] = {row.name: row for row in OPERATIONS}
 _YIELD_EVERY = 100  # buckets authorized between yields to the event loop
@@ -47,7 +47,7 @@ _ALREADY_AUTHENTICATED = Authentication(kind=AuthKind.ANONYMOUS)
 # Headers copied from the caller's request.
 _SAME_HEADERS = ("user-agent", "referer", "host", "content-length", "content-type")
 
-_OF_BUCKETS = (Level.BUCKET, Level.OBJECT)
+_OF_BUCKETS = (ResourceLevel.BUCKET, ResourceLevel.OBJECT)
 _SMALL = (BodyKind.NONE, BodyKind.XML)
 _NOTHING: Mapping[str, str] = {}
 
@@ -151,7 +151,7 @@ class LocalS3Client:
             raise CodedError(
                 "InvalidRequest", f"{operation[:100]} is not available through this API"
             )
-        if (row.level is Level.OBJECT) != bool(key):
+        if (row.level is ResourceLevel.OBJECT) != bool(key):
             raise CodedError("InvalidRequest", f"{operation} takes {'a' if not key else 'no'} key")
         required = row.required_keys
         if unknown := query.keys() - required - row.optional:
@@ -190,7 +190,7 @@ class LocalS3Client:
     ) -> ImportResult:
         """Imports an archive from `mc admin cluster bucket export`; see node.s3.bucket_imports."""
         services = self._services
-        draft = DraftStore(services.store)
+        draft = DryRunStore(services.store)
         store = cast(ObjectStore, draft)
         client = LocalS3Client(replace(services, get_store=lambda: store))
         importer = BucketImporter(draft, client, scope, caller, options, deadline)
@@ -282,18 +282,18 @@ class LocalS3Client:
         accept_standard_class: bool = False,
         deadline: float,
     ) -> None:
-        """Writes a version ("": the current one) again as the current object; see node.s3.handlers.rewriting."""
+        """Writes a version ("": the current one) again as the current object; see node.s3.handlers.rewrite_in_place."""
         reading = self._request("HeadObject", scope, caller, bucket, key, deadline=deadline)
         reading.query = {"versionId": version} if version else {}
         source = await self._do(reading, head_record)
         request = self._request("CopyObject", scope, caller, bucket, key, deadline=deadline)
         request.headers.pop("content-type", None)  # the type of the console's own request
-        request.headers |= await rewriting.headers_for(request, source, version, edit)
+        request.headers |= await rewrite_in_place.headers_for(request, source, version, edit)
 
         async def copy(request: Request) -> None:
             if not accept_standard_class:
-                rewriting.check_storage_class(source)
-            await rewriting.rewrite(request, source, version)
+                rewrite_in_place.check_storage_class(source)
+            await rewrite_in_place.rewrite(request, source, version)
 
         await self._do(request, copy)
 
@@ -355,7 +355,7 @@ class LocalS3Client:
         deadline: float,
     ) -> Request:
         """Builds an authenticated S3 request for the operation."""
-        if _ROWS[name].level is not Level.SERVICE:
+        if _ROWS[name].level is not ResourceLevel.SERVICE:
             check_bucket_name(bucket)
             check_key(key)
         services = self._services

@@ -39,11 +39,11 @@ from node.observe import audit
 from node.observe.log import get_logger
 from node.observe.log import request_id as request_ids
 from node.observe.metrics.requests import RequestMetrics
-from node.observe.recent import RingBuffer, TracedRequest
+from node.observe.ring_buffers import RingBuffer, TracedRequest
 from node.s3 import errors
 from node.s3.access_log import line_of
-from node.s3.admission import Admission, Permit, Traffic, classify
-from node.s3.errors import Fault
+from node.s3.admission import Admission, Permit, TrafficClass, classify
+from node.s3.errors import ErrorResponse
 from node.s3.handlers.steps.execution import authorize, perform
 from node.s3.messages import codec
 from node.s3.messages.body import open_body
@@ -106,7 +106,7 @@ class S3Pipeline:
         return (
             scope["method"] == "PUT"
             and _length(dict(scope["headers"]).get(b"content-length", b"")) > limits.MIB
-            and self._admission.would_reject(Traffic.UPLOAD, limits.UPLOAD_BYTES)
+            and self._admission.would_reject(TrafficClass.UPLOAD, limits.UPLOAD_BYTES)
         )
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -135,13 +135,13 @@ class S3Pipeline:
         ]
         responder = Responder(send, request.common, request.method == "HEAD", self._metrics)
         name = "Unknown"
-        fault: Fault | None = None
+        fault: ErrorResponse | None = None
         request_ids.set(request.request_id)  # each request's task has its own context
         try:
             operation = self._router.route(request)
             name = operation.name if operation.implemented else "NotImplemented"
             if REJECTED_EARLY in extensions:
-                raise self._admission.refusal(Traffic.UPLOAD)
+                raise self._admission.refusal(TrafficClass.UPLOAD)
             await self._admitted(request, operation, responder, began)
         except asyncio.CancelledError:
             # The shutdown grace period has expired.
@@ -288,7 +288,7 @@ class S3Pipeline:
             assert responder.client is not None
             try:
                 await self._admission.move(
-                    responder.client, Traffic.DOWNLOAD, reading.least_bytes, size
+                    responder.client, TrafficClass.DOWNLOAD, reading.least_bytes, size
                 )
             except BaseException:
                 await reading.close()
@@ -334,7 +334,7 @@ class S3Pipeline:
             await responder.end()
 
     async def _refuse(
-        self, scope: Scope, request: Request, responder: Responder, fault: Fault
+        self, scope: Scope, request: Request, responder: Responder, fault: ErrorResponse
     ) -> None:
         if responder.status and not responder.is_late:
             self._abort(scope, responder)
@@ -379,7 +379,7 @@ class S3Pipeline:
         request: Request,
         responder: Responder,
         name: str,
-        fault: Fault | None,
+        fault: ErrorResponse | None,
         began: float,
     ) -> None:
         seconds = self._services.clock.monotonic() - began

@@ -19,7 +19,7 @@ from node.model.names import check_bucket_name, check_key
 from node.s3.messages import codec, header_support
 from node.s3.messages.headers import CHECKSUM_HEADERS
 from node.s3.operations.unsupported import FOREIGN_SUBRESOURCES
-from node.s3.types import Level, Operation, Request
+from node.s3.types import Operation, Request, ResourceLevel
 
 _CHECKSUMS_OF_NOTHING = {
     header: b64encode(new_digest(algorithm).digest()).decode()
@@ -118,14 +118,14 @@ class Router:
         rows = sorted(operations, key=lambda row: len(row.query) + len(row.headers), reverse=True)
         self._domain = domain.lower()
         self._website_domain = website_domain.lower()
-        self._slots: dict[tuple[Level, str], _Candidates] = {}
-        self._subresources: dict[Level, frozenset[str]] = {}
+        self._slots: dict[tuple[ResourceLevel, str], _Candidates] = {}
+        self._subresources: dict[ResourceLevel, frozenset[str]] = {}
         # `id` has a meaning only together with a subresource, and applications use that name too.
         required = frozenset().union(*(row.required_keys for row in rows)) - {"id"}
         self._defined = required.union(sigv2.FIELDS, *(row.optional for row in rows)) - {"id"}
         # In lower case, so that a misspelt `?versionid=` does not delete the current version.
         self._selectors = frozenset(map(str.lower, {*required, *FOREIGN_SUBRESOURCES, "versionId"}))
-        for level in Level:
+        for level in ResourceLevel:
             here = [row for row in rows if row.level is level]
             self._subresources[level] = required & frozenset().union(
                 *(row.required_keys for row in here)
@@ -155,9 +155,9 @@ class Router:
                 for name in sigv2.FIELDS:
                     request.query.pop(name, None)
         if request.key:
-            level = Level.OBJECT
+            level = ResourceLevel.OBJECT
         else:
-            level = Level.BUCKET if request.bucket else Level.SERVICE
+            level = ResourceLevel.BUCKET if request.bucket else ResourceLevel.SERVICE
         request.operation = row = self._pick(level, request)
         for name, error in invalid.items():
             used = name in row.optional or name in row.required_keys
@@ -177,7 +177,7 @@ class Router:
             raise _method_not_allowed(request)
         request.bucket = path.removeprefix(_TAGS)
         check_bucket_name(request.bucket)
-        request.operation = self._pick(Level.CONTROL, request)
+        request.operation = self._pick(ResourceLevel.CONTROL, request)
         return request.operation
 
     def _page(self, bucket: str, request: Request) -> Operation:
@@ -193,7 +193,7 @@ class Router:
         request.headers = header_map(request.header_list)
         check_bucket_name(bucket)
         check_key(request.key)
-        request.operation = self._pick(Level.PAGE, request)
+        request.operation = self._pick(ResourceLevel.PAGE, request)
         return request.operation
 
     def _split_path(self, request: Request) -> None:
@@ -210,7 +210,7 @@ class Router:
                 raise CodedError("InvalidBucketName", "The specified bucket is not valid.")
         request.key = codec.percent_decode(raw_key)
 
-    def _pick(self, level: Level, request: Request) -> Operation:
+    def _pick(self, level: ResourceLevel, request: Request) -> Operation:
         slot = self._slots.get((level, request.method))
         if slot is None:
             raise _method_not_allowed(request)

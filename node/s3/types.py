@@ -21,7 +21,7 @@ from node.s3.messages.codec import NAMESPACE
 from node.xml_writer import Content, Xml, element
 
 
-class Level(StrEnum):
+class ResourceLevel(StrEnum):
     """The kind of resource that an operation addresses."""
 
     SERVICE = "service"
@@ -210,7 +210,7 @@ class Operation:
 
     name: str
     method: str
-    level: Level
+    level: ResourceLevel
     action: str
     handler: Handler
     policy: str

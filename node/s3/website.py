@@ -9,7 +9,7 @@ from urllib.parse import quote
 from xml.etree.ElementTree import Element
 
 from node.errors import CodedError
-from node.s3.messages import codec, documents, grammar
+from node.s3.messages import codec, grammar, xml_bodies
 
 WEBSITE = "website"  # name of the bucket setting
 MAX_RULES = 50
@@ -61,7 +61,7 @@ class Rule:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Site:
+class WebsiteConfig:
     """A validated website configuration."""
 
     index: str = ""
@@ -94,19 +94,19 @@ def _target(replacement: str, rest: str) -> str:
 
 
 @lru_cache(maxsize=256)
-def site_of(text: str) -> Site:
+def site_of(text: str) -> WebsiteConfig:
     """Parses a stored configuration."""
-    return checked(documents.parse(text.encode(), "WebsiteConfiguration"))
+    return checked(xml_bodies.parse(text.encode(), "WebsiteConfiguration"))
 
 
-def checked(document: Element) -> Site:
+def checked(document: Element) -> WebsiteConfig:
     """Validates a document that matches GRAMMAR and returns its site. Raises InvalidArgument or InvalidRequest."""
-    parts = {documents.local(part.tag): part for part in document}
+    parts = {xml_bodies.local(part.tag): part for part in document}
     everything = parts.get("RedirectAllRequestsTo")
     if everything is not None:
         if len(parts) > 1:
             raise _wrong("RedirectAllRequestsTo cannot be combined with other elements")
-        return Site(everything=_redirect(everything))
+        return WebsiteConfig(everything=_redirect(everything))
     if "IndexDocument" not in parts:
         raise _wrong("A value for IndexDocument Suffix must be provided")
     index = grammar.text(parts["IndexDocument"], "Suffix")
@@ -120,12 +120,12 @@ def checked(document: Element) -> Site:
     rules = tuple(_rule(rule) for rule in parts.get("RoutingRules", ()))
     if len(rules) > MAX_RULES:
         raise CodedError("InvalidRequest", f"There cannot be more than {MAX_RULES} routing rules")
-    return Site(index=index, error_key=error_key, rules=rules)
+    return WebsiteConfig(index=index, error_key=error_key, rules=rules)
 
 
 def _rule(element: Element) -> Rule:
     prefix, error = "", 0
-    for condition in documents.children(element, "Condition"):
+    for condition in xml_bodies.children(element, "Condition"):
         prefix = grammar.text(condition, "KeyPrefixEquals")
         text = grammar.text(condition, "HttpErrorCodeReturnedEquals").strip()
         if text and not re.fullmatch("[45][0-9][0-9]", text):
@@ -133,12 +133,12 @@ def _rule(element: Element) -> Rule:
         if not text and not prefix:
             raise _wrong("A Condition needs KeyPrefixEquals or HttpErrorCodeReturnedEquals")
         error = int(text or 0)
-    redirect = _redirect(next(documents.children(element, "Redirect")))
+    redirect = _redirect(next(xml_bodies.children(element, "Redirect")))
     return Rule(prefix=prefix, error=error, redirect=redirect)
 
 
 def _redirect(element: Element) -> Redirect:
-    values = {documents.local(child.tag): child.text or "" for child in element}
+    values = {xml_bodies.local(child.tag): child.text or "" for child in element}
     host, protocol = values.get("HostName", ""), values.get("Protocol", "")
     status = values.get("HttpRedirectCode", "301").strip()
     if not values:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from node.limits import SHARD_KEEP_INTERVAL_S
 from node.protocol import drive_ops
 from node.quorum.batches import call_slots
-from node.quorum.sets import Cluster, SetView
+from node.quorum.erasure_sets import Cluster, SetView
 
 KEEP_BATCH_SIZE = 1024  # data ids per message
 

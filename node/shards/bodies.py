@@ -49,7 +49,7 @@ class BytesBody(_HashingBody):
         return take
 
 
-class ReadingBody(_HashingBody):
+class CopySourceBody(_HashingBody):
     """Implements `Body` over an object that is being read."""
 
     def __init__(self, reading: ObjectReader) -> None:

@@ -14,7 +14,7 @@ from erasure.geometry import Geometry
 from erasure.stripe import StripeLayout
 from node.drives.gate import DriveGate
 from node.errors import QuorumLost, Shed
-from node.guard.threads import done_in_time
+from node.guard.thread_timeout import done_in_time
 from node.limits import (
     BUFFER_WAIT_S,
     INLINE_SHARD_BYTES,
@@ -27,11 +27,11 @@ from node.limits import (
 from node.model.objects import Body, BodyResult
 from node.protocol import drive_ops
 from node.protocol.record import Part
-from node.quorum.sets import Cluster, SetView
-from node.runtime.arena import Arena, Share, Slab
+from node.quorum.erasure_sets import Cluster, SetView
+from node.runtime.arena import Arena, Slab, SlabQuota
 from node.runtime.ports import Cpu, Rng
 from node.shards import stripes
-from node.shards.staging import Row, ShardWriters, Stripe
+from node.shards.staging import ShardAssignment, ShardWriters, Stripe
 
 LARGE_OBJECT_BYTES = 32 * MIB
 # Concurrent uploads per node that use large stripes. Further ones use small stripes.
@@ -151,7 +151,7 @@ class BodyWriter:
     ) -> StoredBody:
         layout = StripeLayout(body.size, geometry.k, stripe_bytes)
         rows = [
-            Row(shard, shard, slot)
+            ShardAssignment(shard, shard, slot)
             for shard, slot in sorted(
                 (view.shard_at(slot, rotation), slot) for slot in range(view.n)
             )
@@ -196,7 +196,7 @@ class BodyWriter:
                 slab = await self._arena.alloc(
                     n * frame_bytes,
                     deadline=self._clock.monotonic() + UPLOAD_BUFFER_TIMEOUT_S,
-                    share=Share.CLIENT,
+                    share=SlabQuota.CLIENT,
                 )
                 rows = stripes.row_views(slab.view, layout.k, frame_bytes)
                 for row, carried in layout.data_slices(index):

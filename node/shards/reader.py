@@ -24,7 +24,7 @@ from node.limits import MAX_SHARD_READER_LAG_S, MIB, SHARD_READER_LAG_S, SLOW_RO
 from node.model.objects import MemoryCredit
 from node.protocol.record import Part, Record
 from node.quorum.lookup import LookupResult
-from node.shards.streams import Frames, ShardSources
+from node.shards.streams import ShardSources, StripeFrames
 from node.shards.stripe_reader import ReadRepair, StripeReader
 
 DOWNLOAD_STRIPES = 3  # stripes that a download holds during read-ahead
@@ -85,7 +85,7 @@ class _ClientSpeed:
         return not self._slow
 
 
-class ObjectReading:
+class ShardedObjectReader:
     """Implements `Reading` over shard files."""
 
     def __init__(
@@ -106,7 +106,7 @@ class ObjectReading:
         self._credit: MemoryCredit = _UnlimitedCredit()
         self._ahead: StripeReader | None = None
         self._rows: dict[int, memoryview] = {}  # of the stripe that was read ahead
-        self._held: list[Frames] = []
+        self._held: list[StripeFrames] = []
         self._row: int | None = None  # the row that the client is consuming
         self._recalled = False
         self._speed = _ClientSpeed()
@@ -308,7 +308,7 @@ def _mapped(payload: memoryview) -> memoryview:
     return copy
 
 
-class MemoryReading:
+class InMemoryReader:
     """Implements `Reading` over an object in memory."""
 
     def __init__(self, record: Record, data: bytes | bytearray, start: int, end: int) -> None:

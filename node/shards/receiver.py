@@ -18,7 +18,7 @@ from node.errors import TargetFailed
 from node.limits import BUFFER_WAIT_S, SHARD_WRITER_LAG_S, STRIPES_IN_FLIGHT, SYNC_BUDGET_S
 from node.protocol import drive_ops
 from node.quorum import messages
-from node.runtime.arena import PAGE_BYTES, Arena, Share, Slab
+from node.runtime.arena import PAGE_BYTES, Arena, Slab, SlabQuota
 from node.runtime.ports import Clock
 from node.shards.stripes import stripes_per_batch
 
@@ -129,7 +129,7 @@ class ShardReceiver:
         slab = self._arena.spare(run.slab_bytes(len(self._rows))) if len(run.stripes) > 1 else None
         if slab is None:
             run = _StripeBatch.of(self._layout, self._stripe, 1)
-            slab = self._arena.try_alloc(run.slab_bytes(len(self._rows)), Share.PEER)
+            slab = self._arena.try_alloc(run.slab_bytes(len(self._rows)), SlabQuota.PEER)
         if slab is not None:
             self._begin(run, slab)
         return slab is not None
@@ -137,7 +137,7 @@ class ShardReceiver:
     async def _await_slab(self) -> None:
         run = _StripeBatch.of(self._layout, self._stripe, 1)
         size, deadline = run.slab_bytes(len(self._rows)), self._clock.monotonic() + BUFFER_WAIT_S
-        self._begin(run, await self._arena.alloc(size, deadline=deadline, share=Share.PEER))
+        self._begin(run, await self._arena.alloc(size, deadline=deadline, share=SlabQuota.PEER))
 
     def _begin(self, run: _StripeBatch, slab: Slab) -> None:
         self._filling, self._stripe = (run, slab), run.stripes.stop

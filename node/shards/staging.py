@@ -24,9 +24,9 @@ from node.errors import DeadlineExceeded, HoldfastError, QuorumLost, TargetFaile
 from node.limits import PEER_FRAME_BYTES, SHARD_WRITER_LAG_S, STRAGGLER_TIMEOUT_S, STRIPES_IN_FLIGHT
 from node.protocol import drive_ops
 from node.quorum import messages
+from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.fan_out import FanOut
 from node.quorum.latencies import RequestKind
-from node.quorum.sets import Cluster, SetView
 from node.rpc.transfer import Upload
 from node.runtime.arena import Arena, Slab
 from node.shards.receiver import ShardReceiver
@@ -44,7 +44,7 @@ class Stripe:
     frame_bytes: int
     users: int = 0
 
-    def span(self, rows: Sequence[Row]) -> tuple[int, int]:
+    def span(self, rows: Sequence[ShardAssignment]) -> tuple[int, int]:
         """Returns the start and end offsets of consecutive rows in the slab."""
         return rows[0].row * self.frame_bytes, (rows[0].row + len(rows)) * self.frame_bytes
 
@@ -55,7 +55,7 @@ class Stripe:
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class ShardAssignment:
     """One shard to write: its row in the stripe buffers, its shard number, its slot."""
 
     row: int
@@ -63,10 +63,10 @@ class Row:
     slot: int
 
 
-class Sink:
+class ShardSink:
     """The destination of one node's shards. `rows` are consecutive in the buffer."""
 
-    def __init__(self, node: str, rows: tuple[Row, ...]) -> None:
+    def __init__(self, node: str, rows: tuple[ShardAssignment, ...]) -> None:
         self.node = node
         self.rows = rows
         self.error: BaseException | None = None
@@ -102,10 +102,12 @@ class Sink:
                 self.full.add(self.rows[index].slot)
 
 
-class LocalSink(Sink):
+class LocalSink(ShardSink):
     """Writes to this node's drives, whose failures are known immediately."""
 
-    def __init__(self, node: str, rows: tuple[Row, ...], receiver: ShardReceiver) -> None:
+    def __init__(
+        self, node: str, rows: tuple[ShardAssignment, ...], receiver: ShardReceiver
+    ) -> None:
         super().__init__(node, rows)
         self._receiver = receiver
 
@@ -129,11 +131,11 @@ class LocalSink(Sink):
             raise TargetFailed("no local drive accepted the shards")
 
 
-class PeerSink(Sink):
+class PeerSink(ShardSink):
     """Writes to a peer's receiver over one byte stream."""
 
     def __init__(
-        self, node: str, rows: tuple[Row, ...], begin: Callable[[], Awaitable[Upload]]
+        self, node: str, rows: tuple[ShardAssignment, ...], begin: Callable[[], Awaitable[Upload]]
     ) -> None:
         super().__init__(node, rows)
         self._begin = begin
@@ -168,7 +170,7 @@ class ShardWriters:
         view: SetView,
         layout: StripeLayout,
         data_id: bytes,
-        rows: Sequence[Row],
+        rows: Sequence[ShardAssignment],
         *,
         needed: int,
         deadline: float,
@@ -187,8 +189,8 @@ class ShardWriters:
         self._waited_s = 0.0  # time spent on lagging sinks while enough were ahead
         self._progress = asyncio.Event()
         self._synced = False
-        self.sinks: list[Sink] = []
-        by_node: dict[str, list[Row]] = {}
+        self.sinks: list[ShardSink] = []
+        by_node: dict[str, list[ShardAssignment]] = {}
         reachable = {member.node for member in cluster.online_members(view)}
         for row in rows:
             node = view.node_of[row.slot]
@@ -205,7 +207,7 @@ class ShardWriters:
                 self.sinks.append(PeerSink(node, tuple(mine), begin))
         self._check()
 
-    def _live(self) -> list[Sink]:
+    def _live(self) -> list[ShardSink]:
         return [sink for sink in self.sinks if sink.error is None]
 
     def _check(self) -> None:
@@ -235,11 +237,11 @@ class ShardWriters:
         for sink, task in zip(self.sinks, self._tasks, strict=True):
             task.add_done_callback(lambda done, sink=sink: self._on_end(sink, done))  # type: ignore[misc]
 
-    def _on_end(self, sink: Sink, task: asyncio.Task[None]) -> None:
+    def _on_end(self, sink: ShardSink, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
             self._drop(sink, error)
 
-    async def _run(self, sink: Sink) -> None:
+    async def _run(self, sink: ShardSink) -> None:
         latencies = self._cluster.latencies
         try:
             await sink.open()
@@ -257,7 +259,7 @@ class ShardWriters:
         except (HoldfastError, asyncio.CancelledError) as error:
             self._drop(sink, error)
 
-    def _drop(self, sink: Sink, error: BaseException) -> None:
+    def _drop(self, sink: ShardSink, error: BaseException) -> None:
         if sink.error is None:
             sink.error = error
             sink.abort()
@@ -276,7 +278,7 @@ class ShardWriters:
         while behind := await self._laggards(STRIPES_IN_FLIGHT - 1):
             self._cancel(behind)
 
-    async def _laggards(self, stripes: int) -> list[Sink]:
+    async def _laggards(self, stripes: int) -> list[ShardSink]:
         """Waits until no live sink has more than `stripes` queued, or returns those that lag too long behind a
         quorum.
         """
@@ -305,7 +307,7 @@ class ShardWriters:
             if left is not None:
                 self._waited_s += self._clock.monotonic() - now
 
-    def _wait_left_s(self, behind: Iterable[Sink], lagging_s: float) -> float:
+    def _wait_left_s(self, behind: Iterable[ShardSink], lagging_s: float) -> float:
         """Returns how much longer to wait for sinks that only add spare shards."""
         if not all(self._cluster.is_quiet(sink.node) for sink in behind):
             return SHARD_WRITER_LAG_S - lagging_s
@@ -313,7 +315,7 @@ class ShardWriters:
         allowed_s = self._cluster.latencies.late_after_s(RequestKind.STORE) + worked_s / 2
         return min(STRAGGLER_TIMEOUT_S - lagging_s, allowed_s - self._waited_s)
 
-    def _cancel(self, sinks: Iterable[Sink]) -> None:
+    def _cancel(self, sinks: Iterable[ShardSink]) -> None:
         for sink in sinks:
             self._drop(sink, DeadlineExceeded(f"{sink.node} fell behind the other shard writers"))
             self._tasks[self.sinks.index(sink)].cancel()
@@ -359,7 +361,7 @@ class ShardWriters:
             if all(map(self._cluster.is_quiet, late - waited_for)):
                 return
 
-    async def _sync(self, sink: Sink) -> tuple[int, ...]:
+    async def _sync(self, sink: ShardSink) -> tuple[int, ...]:
         await self._tasks[self.sinks.index(sink)]
         if sink.error is not None:
             raise TargetFailed(str(sink.error))
@@ -376,7 +378,7 @@ class ShardWriters:
 
 
 def _header(
-    view: SetView, layout: StripeLayout, data_id: bytes, rows: Iterable[Row]
+    view: SetView, layout: StripeLayout, data_id: bytes, rows: Iterable[ShardAssignment]
 ) -> messages.ShardWriteHeader:
     files = tuple(
         (

@@ -20,9 +20,9 @@ from node.errors import HoldfastError, TargetFailed
 from node.limits import BUFFER_WAIT_S, PEER_FRAME_BYTES, STRIPE_BATCH, TRANSFER_LIMIT_S
 from node.protocol import drive_ops
 from node.quorum import messages
+from node.quorum.erasure_sets import Cluster
 from node.quorum.latencies import RequestKind
-from node.quorum.sets import Cluster
-from node.runtime.arena import Arena, Share, Slab
+from node.runtime.arena import Arena, Slab, SlabQuota
 from node.runtime.ports import Clock
 from node.shards.active_reads import ActiveReads
 from node.shards.stripes import stripes_per_batch
@@ -34,7 +34,7 @@ _MESSAGE = struct.Struct("<IBBH")
 
 
 @dataclass(slots=True)
-class Frames:
+class StripeFrames:
     """One stream's frames of one stripe, in the stream's shard order. An unavailable frame is None."""
 
     stripe: int
@@ -73,15 +73,15 @@ class LocalShards:
     data_id: bytes
     drives: Sequence[bytes]
     layout: StripeLayout
-    share: Share = Share.CLIENT
+    share: SlabQuota = SlabQuota.CLIENT
     lead: int = 0
 
     async def stripes(
         self, first: int, last: int, *, ahead: bool = False
-    ) -> AsyncGenerator[Frames, None]:
+    ) -> AsyncGenerator[StripeFrames, None]:
         """Yields each stripe in its own slab, which the caller releases. `ahead`: prefetch the next stripes."""
-        read: deque[Frames] = deque()
-        fetching: asyncio.Task[list[Frames]] | None = None
+        read: deque[StripeFrames] = deque()
+        fetching: asyncio.Task[list[StripeFrames]] | None = None
         together = stripes_per_batch(self.layout)
         try:
             for stripe in range(first, last):
@@ -101,7 +101,7 @@ class LocalShards:
             if fetching is not None:
                 fetching.add_done_callback(_release_result)
 
-    async def _read(self, stripes: range) -> list[Frames]:
+    async def _read(self, stripes: range) -> list[StripeFrames]:
         """Reads the first stripe, and as many more as spare memory allows, with one operation per drive."""
         sizes = list(map(self.layout.frame_bytes, stripes))
         deadline = self.clock.monotonic() + BUFFER_WAIT_S
@@ -109,7 +109,9 @@ class LocalShards:
         slabs = [await self.arena.alloc(wanted[0], deadline=deadline, share=self.share)]
         while len(slabs) < len(wanted) and (slab := self.arena.spare(wanted[len(slabs)])):
             slabs.append(slab)
-        read = [Frames(stripe, [], slab) for stripe, slab in zip(stripes, slabs, strict=False)]
+        read = [
+            StripeFrames(stripe, [], slab) for stripe, slab in zip(stripes, slabs, strict=False)
+        ]
         offset, calls = self.layout.frame_offset(stripes.start), []
         for index, drive in enumerate(self.drives):
             run, *more = [
@@ -140,7 +142,7 @@ async def serve_download(
     ask = messages.decode_shard_read(header)
     layout = StripeLayout(ask.size, ask.k, ask.stripe_bytes)
     shards = LocalShards(
-        gate, arena, clock, ask.data_id, ask.drives, layout, Share.PEER, _MESSAGE.size
+        gate, arena, clock, ask.data_id, ask.drives, layout, SlabQuota.PEER, _MESSAGE.size
     )
     async with aclosing(shards.stripes(ask.first, ask.last, ahead=True)) as stripes:
         async for frames in stripes:
@@ -153,7 +155,7 @@ async def serve_download(
                 frames.release()
 
 
-def _message(read: Frames, first: int, most: int, size: int) -> bytes | memoryview:
+def _message(read: StripeFrames, first: int, most: int, size: int) -> bytes | memoryview:
     """Builds a message of up to `most` frames of `size` bytes. The frames before `first` were already sent."""
     frames = read.frames[first : first + most]
     there = {index: data for index, data in enumerate(frames) if data is not None}
@@ -166,12 +168,12 @@ def _message(read: Frames, first: int, most: int, size: int) -> bytes | memoryvi
     return message
 
 
-def _release(read: Iterable[Frames]) -> None:
+def _release(read: Iterable[StripeFrames]) -> None:
     for frames in read:
         frames.release()
 
 
-def _release_result(task: asyncio.Future[list[Frames]]) -> None:
+def _release_result(task: asyncio.Future[list[StripeFrames]]) -> None:
     if not task.cancelled() and task.exception() is None:
         _release(task.result())
 
@@ -184,15 +186,17 @@ class ShardStream:
         self.shards = shards
         self.first = first
         self.last = last
-        self._ready: asyncio.Queue[Frames | HoldfastError] = asyncio.Queue(SHARD_READ_AHEAD)
+        self._ready: asyncio.Queue[StripeFrames | HoldfastError] = asyncio.Queue(SHARD_READ_AHEAD)
         self._task: asyncio.Task[None] | None = None
 
-    def start(self, frames: AsyncGenerator[Frames, None], took: Callable[[float], None]) -> None:
+    def start(
+        self, frames: AsyncGenerator[StripeFrames, None], took: Callable[[float], None]
+    ) -> None:
         """Starts fetching. `took(seconds)` receives the wait per stripe, averaged over one batch."""
         self._task = asyncio.get_running_loop().create_task(self._pump(frames, took))
 
     async def _pump(
-        self, frames: AsyncGenerator[Frames, None], took: Callable[[float], None]
+        self, frames: AsyncGenerator[StripeFrames, None], took: Callable[[float], None]
     ) -> None:
         time = asyncio.get_running_loop().time
         began, waits_s = time(), deque[float](maxlen=STRIPE_BATCH)
@@ -216,7 +220,7 @@ class ShardStream:
         finally:
             await frames.aclose()
 
-    async def next(self, timeout_s: float) -> Frames:
+    async def next(self, timeout_s: float) -> StripeFrames:
         """Returns the next stripe's frames. Raises HoldfastError if the stream failed and TimeoutError if it is
         late.
         """
@@ -235,7 +239,7 @@ class ShardStream:
             self._task.cancel()
         while not self._ready.empty():
             item = self._ready.get_nowait()
-            if isinstance(item, Frames):
+            if isinstance(item, StripeFrames):
                 item.release()
 
 
@@ -281,7 +285,7 @@ class ShardSources:
         layout: StripeLayout,
         first: int,
         last: int,
-    ) -> AsyncGenerator[Frames, None]:
+    ) -> AsyncGenerator[StripeFrames, None]:
         header = messages.encode(
             messages.ShardReadHeader(
                 data_id,
@@ -309,7 +313,7 @@ class ShardSources:
                         frames[start + index] = view[position : position + size]
                         position += size
                 if start + count == len(drives):
-                    yield Frames(stripe, frames)
+                    yield StripeFrames(stripe, frames)
                     frames = [None] * len(drives)
                     expected += 1
         finally:

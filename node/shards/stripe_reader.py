@@ -18,9 +18,9 @@ from erasure.stripe import StripeLayout
 from node.errors import DataCorrupt, HoldfastError, QuorumLost
 from node.limits import MAX_SHARD_READER_LAG_S, SHARD_READER_LAG_S
 from node.protocol.record import Part, Record
-from node.quorum.sets import SetView
+from node.quorum.erasure_sets import SetView
 from node.shards import stripes
-from node.shards.streams import Frames, ShardSources, ShardStream
+from node.shards.streams import ShardSources, ShardStream, StripeFrames
 
 # Retries of unresponsive shards per stripe when no others are left. More would exceed OPEN_TIMEOUT_S.
 _TIMES_AGAIN = 2
@@ -112,12 +112,12 @@ class StripeReader:
                 )
             )
 
-    async def next(self, wanted: Iterable[int]) -> tuple[dict[int, memoryview], list[Frames]]:
+    async def next(self, wanted: Iterable[int]) -> tuple[dict[int, memoryview], list[StripeFrames]]:
         """Returns the next stripe's payloads of the `wanted` shards, and the frames to release after use."""
         stripe, k = self._stripe, self._record.k
         self._times_again = _TIMES_AGAIN
         self._corrupt.clear()
-        held: list[Frames] = []
+        held: list[StripeFrames] = []
         good: dict[int, memoryview] = {}
         try:
             asked: set[ShardStream] = set()
@@ -146,7 +146,7 @@ class StripeReader:
         return {source.shard for source in self._plan.chosen} - good.keys()
 
     async def _collect(
-        self, streams: list[ShardStream], held: list[Frames], good: dict[int, memoryview]
+        self, streams: list[ShardStream], held: list[StripeFrames], good: dict[int, memoryview]
     ) -> None:
         """Awaits the streams one by one under a shared deadline. They fetch concurrently in their own tasks."""
         time = asyncio.get_running_loop().time
@@ -163,7 +163,7 @@ class StripeReader:
                 held.append(frames)
                 self._take(stream, frames, good)
 
-    def _take(self, stream: ShardStream, frames: Frames, good: dict[int, memoryview]) -> None:
+    def _take(self, stream: ShardStream, frames: StripeFrames, good: dict[int, memoryview]) -> None:
         came = {
             shard: data
             for shard, data in zip(stream.shards, frames.frames, strict=True)

@@ -9,7 +9,7 @@ from node.admin_api import models
 from node.config import feature_levels
 from node.errors import ClientError, VaultUnavailable
 from node.model.encryption import VAULT_PREFIX
-from node.object_jobs.rewrap import Position, Rewrapper
+from node.object_jobs.rewrap import RewrapCursor, Rewrapper
 
 if TYPE_CHECKING:
     from node.status.ports import Engine
@@ -34,7 +34,7 @@ async def key_step(
     if engine.vault_keys is None:
         raise ClientError("HOLDFAST_VAULT is not set on this node")
     rewrapper = Rewrapper(engine.objects, engine.vault_keys)
-    after = None if wanted.after is None else Position(**wanted.after.model_dump())
+    after = None if wanted.after is None else RewrapCursor(**wanted.after.model_dump())
     step = await rewrapper.step(wanted.name, after, rewrap=rewrap, deadline=deadline)
     return models.KeyScanResult(
         newest_version=step.newest_version,

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from node.admin_api import models
-from node.observe.families import CALL_BOUNDS_S, REQUEST_BOUNDS_S
-from node.observe.history import HistoryPage, Interval
+from node.observe.history import HistoryPage, IntervalStats
+from node.observe.metric_types import CALL_BOUNDS_S, REQUEST_BOUNDS_S
 from node.observe.samples import quantile
 from node.quorum.fan_out import FanOut
 from node.rpc.methods import Method
@@ -67,7 +67,7 @@ def merge(
 ) -> models.History:
     """Merges the nodes' time series, aligning each node's clock to `now_s`."""
     step_s = max((page.step_s for page in pages.values()), default=1)
-    rows: dict[int, list[Interval]] = {}
+    rows: dict[int, list[IntervalStats]] = {}
     for page in pages.values():
         ahead = round((page.now_s - now_s) / step_s) * step_s  # clock offset, in full steps
         for step in page.steps:
@@ -91,7 +91,7 @@ def merge(
     )
 
 
-def _rates(rows: Iterable[list[Interval]], what: str) -> tuple[float | None, ...]:
+def _rates(rows: Iterable[list[IntervalStats]], what: str) -> tuple[float | None, ...]:
     return tuple(
         round(sum(getattr(step, what) / step.seconds for step in steps if step.seconds > 0), 3)
         if steps
@@ -101,7 +101,7 @@ def _rates(rows: Iterable[list[Interval]], what: str) -> tuple[float | None, ...
 
 
 def _quantiles(
-    rows: Iterable[list[Interval]], what: str, bounds: Sequence[float], part: float
+    rows: Iterable[list[IntervalStats]], what: str, bounds: Sequence[float], part: float
 ) -> tuple[float | None, ...]:
     found = []
     for steps in rows:

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Literal
 import msgspec
 
 from node.admin_api import models
-from node.cluster.membership import Status
+from node.cluster.membership import PeerStatus
 from node.config.volumes import site_names
 from node.guard.breaker import BreakerState
-from node.quorum.sets import DRIVES_ONLINE, Cluster
+from node.quorum.erasure_sets import DRIVES_ONLINE, Cluster
 from node.status.reports import DriveReport, NodeReport
 
 if TYPE_CHECKING:
@@ -23,11 +23,11 @@ _BREAKERS: dict[BreakerState, models.BreakerName] = {
     BreakerState.HALF_OPEN: "half-open",
     BreakerState.OPEN: "open",
 }
-_STATES: dict[Status, models.NodeState] = {
-    Status.UP: "up",
-    Status.SUSPECT: "suspect",
-    Status.DEAD: "dead",
-    Status.UNKNOWN: "unknown",
+_STATES: dict[PeerStatus, models.NodeState] = {
+    PeerStatus.UP: "up",
+    PeerStatus.SUSPECT: "suspect",
+    PeerStatus.DEAD: "dead",
+    PeerStatus.UNKNOWN: "unknown",
 }
 
 
@@ -77,7 +77,9 @@ def _node(
             for target in node.guard.targets("peer")
             if target.name == name
         },
-        drives=_drives(node, name, facts, alive=state.status in (Status.UP, Status.SUSPECT)),
+        drives=_drives(
+            node, name, facts, alive=state.status in (PeerStatus.UP, PeerStatus.SUSPECT)
+        ),
     )
 
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from node.cluster.membership import Status
+from node.cluster.membership import PeerStatus
 from node.cluster.pools import LISTED
-from node.drives.boot import replacements
+from node.drives.startup_classification import replacements
 
 if TYPE_CHECKING:
     from node.status.ports import Node
@@ -52,7 +52,7 @@ def _links(node: Node) -> list[str]:
         f"{peer}: {trouble.message}"
         for peer, trouble in node.peers.troubles().items()
         if trouble.reason != "unreachable"
-        or (node.membership.state(peer).status is Status.UP and peer not in explained)
+        or (node.membership.state(peer).status is PeerStatus.UP and peer not in explained)
     ]
 
 
@@ -62,5 +62,5 @@ def _lists(node: Node) -> list[str]:
         f"{state.name} has different drives or sites in HOLDFAST_VOLUMES than this node: set "
         "the same value on every node, and restart them one at a time"
         for state in node.membership.states()
-        if state.status is Status.UP and state.versions.get(LISTED, mine) != mine
+        if state.status is PeerStatus.UP and state.versions.get(LISTED, mine) != mine
     ]

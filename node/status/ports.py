@@ -9,7 +9,7 @@ from node.buckets.repair_pause import PauseSwitch
 from node.buckets.replication_scans import ReplicationScans
 from node.buckets.usage import UsageReader
 from node.cluster.bootstrap import Bootstrap
-from node.cluster.drive_access import Handshake
+from node.cluster.bootstrap_rpc import Handshake
 from node.cluster.lock_server import LockServer
 from node.cluster.membership import Membership
 from node.cluster.pools import PoolManager
@@ -21,7 +21,7 @@ from node.guard.guard import Guard
 from node.identity.kms.keys import VaultKeys
 from node.identity.kms.token import TokenRenewer
 from node.identity.service import Identity
-from node.object_jobs.delivery import Delivery
+from node.object_jobs.event_delivery import Delivery
 from node.object_jobs.inventory import InventoryJob
 from node.object_jobs.lifecycle import Lifecycle
 from node.object_jobs.rebalance import Rebalancer
@@ -31,15 +31,15 @@ from node.observe.health import Health
 from node.observe.history import History
 from node.observe.log import Log
 from node.observe.metrics import Metrics
-from node.observe.recent import RingBuffer, TracedRequest
-from node.quorum.sets import Cluster
+from node.observe.ring_buffers import RingBuffer, TracedRequest
+from node.quorum.erasure_sets import Cluster
+from node.repair.in_doubt_resolver import InDoubtResolver
 from node.repair.queue import RepairQueue
 from node.repair.rebuild import DriveRebuilder
 from node.repair.redundancy_scan import RedundancyScanner
-from node.repair.resolve import Resolver
 from node.repair.rollback_recovery import RollbackRecovery
 from node.repair.scrub import Scrubber
-from node.rpc.client import Peers
+from node.rpc.client import PeerClient
 from node.runtime.ports import Clock
 from node.runtime.shutdown import ShutdownRequest
 
@@ -69,7 +69,7 @@ class Engine(Protocol):
     walks: ReplicationScans
     census: RedundancyScanner
     repairs: RepairQueue
-    resolver: Resolver
+    resolver: InDoubtResolver
     rebuilder: DriveRebuilder
     rollback_recovery: RollbackRecovery
     scrubber: Scrubber
@@ -91,7 +91,7 @@ class Node(Protocol):
     log: Log
     metrics: Metrics
     gate: DriveGate
-    peers: Peers
+    peers: PeerClient
     membership: Membership
     bootstrap: Bootstrap
     handshake: Handshake

@@ -20,7 +20,7 @@ from node.object_jobs.lifecycle import LifecycleStatus
 from node.observe.alerts import Alert
 from node.observe.history import HistoryPage
 from node.observe.log import LEVELS, recent
-from node.observe.recent import TracedRequest
+from node.observe.ring_buffers import TracedRequest
 from node.peer_api.inbound import PeerContext
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault

@@ -17,9 +17,9 @@ from node import limits
 from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from node.storage_engine import layout, recheck
+from node.storage_engine import layout, sync_failure_recovery
 from node.storage_engine.ack_record import AckRecord
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.ballast import Ballast
 from node.storage_engine.catalog.batched_ops import run_batched_ops
 from node.storage_engine.catalog.catalog import Catalog
@@ -30,7 +30,7 @@ from node.storage_engine.catalog.scrub import ScrubOps
 from node.storage_engine.catalog.syncer import Encoded, Syncer
 from node.storage_engine.catalog.watermarks import WatermarkStore, rolled_back_error
 from node.storage_engine.faults import DriveError
-from node.storage_engine.shards import direct, sweep
+from node.storage_engine.shards import direct_io, orphan_sweep
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
 from node.storage_engine.shards.files import ShardFiles
 
@@ -109,12 +109,12 @@ class Store:
             if not options.relaxed:
                 layout.probe(options.path)
             if ack_record.doubted:
-                recheck.drop_cached(catalog)
+                sync_failure_recovery.drop_cached(catalog)
             engine = self._ballast.opened(lambda: Engine(catalog))
             found = engine.sequence()
             try:
                 _check_acknowledged_writes(engine, ack_record)
-                if engine.get(rows.ROW_ROLLED_BACK) is not None:
+                if engine.get(row_format.ROW_ROLLED_BACK) is not None:
                     raise rolled_back_error()
                 self.catalog = Catalog(
                     engine, drive_id, time.time, new_cluster=new_cluster, fresh=fresh
@@ -133,7 +133,7 @@ class Store:
             arena,
             self._space,
             relaxed=options.relaxed,
-            direct_block_bytes=direct.block_bytes(options.path) if is_direct else 0,
+            direct_block_bytes=direct_io.block_bytes(options.path) if is_direct else 0,
         )
         self._syncer = Syncer(self.catalog, replies.send, self._sync_failed, ack_record)
         self._scans = ScanOps(self.catalog)
@@ -306,7 +306,9 @@ class Store:
             if staged.since_s < old:
                 self._drop(data_id, lambda _: None)
         threading.Thread(
-            target=sweep.purge_quarantine, args=(self._options.path, time.time()), daemon=True
+            target=orphan_sweep.purge_quarantine,
+            args=(self._options.path, time.time()),
+            daemon=True,
         ).start()
 
     def close(self, timeout_s: float) -> None:
@@ -407,10 +409,10 @@ class Store:
         )
 
     def _recheck(self) -> None:
-        """Verifies recent files after a failed sync, before the first reply (node.storage_engine.recheck)."""
+        """Verifies recent files after a failed sync, before the first reply (node.storage_engine.sync_failure_recovery)."""
         files = filter(self._owned, self._ack_record.files_in_doubt(RECHECK_WINDOW_S))
         path_of = partial(layout.shard_file, self._options.path)
-        failed = recheck.quarantine_corrupt(self._options.path, files, path_of)
+        failed = sync_failure_recovery.quarantine_corrupt(self._options.path, files, path_of)
         self.catalog.restart_scrub()
         self._ack_record.trust()
         print(
@@ -432,7 +434,7 @@ class Store:
 
         def run() -> None:
             try:
-                moved = sweep.sweep(self._options.path, owned, seen.__contains__)
+                moved = orphan_sweep.sweep(self._options.path, owned, seen.__contains__)
             except (OSError, DriveError) as error:
                 print(f"drive {self._options.path}: sweep: {error}", file=sys.stderr, flush=True)
                 return
@@ -456,7 +458,9 @@ def _check_acknowledged_writes(engine: Engine, ack_record: AckRecord) -> None:
     with contextlib.suppress(
         DriveError
     ):  # persist the flag if possible, so that it survives a node restart
-        engine.write({rows.ROW_ROLLED_BACK: rows.seal(rows.ROW_ROLLED_BACK, b"")}, {})
+        engine.write(
+            {row_format.ROW_ROLLED_BACK: row_format.seal(row_format.ROW_ROLLED_BACK, b"")}, {}
+        )
         engine.flush()
     raise rolled_back_error()
 

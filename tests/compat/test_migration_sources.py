@@ -21,7 +21,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from node.config.options import RemoteTargetConfig, Secret
 from node.errors import CodedError
 from node.migration.job import Task
-from node.runtime.http import HttpResponse
+from node.runtime.http_client import HttpResponse
 from tests.compat.tool import CLIENTS
 from tests.conformance.one_node import running
 from tests.contract.test_migration import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401

@@ -10,7 +10,13 @@ from pathlib import Path
 import pytest
 
 from node.errors import TargetFailed
-from node.runtime.byte_streams import AcceptedStream, ByteLane, Frame, Listener, Pipe
+from node.runtime.byte_streams import (
+    AcceptedStream,
+    FramedConnection,
+    FrameKind,
+    Listener,
+    TcpConnectionPool,
+)
 from node.runtime.grpc_wire import GrpcConnection, GrpcServer, GrpcServerStream, GrpcWire
 from node.runtime.tls import Certificates
 from tests.fakes.authority import Authority
@@ -29,7 +35,7 @@ async def reached(port: int, certificates: Certificates | None = None) -> GrpcCo
     return connection
 
 
-async def exchange(connection: GrpcConnection | ByteLane, message: bytes) -> bytes | None:
+async def exchange(connection: GrpcConnection | TcpConnectionPool, message: bytes) -> bytes | None:
     stream = connection.open("upload")
     await stream.send(message)
     answer = await stream.receive()
@@ -126,11 +132,11 @@ async def test_close_of_an_idle_connection_is_detected() -> None:
     """This must hold even if its last frame arrived unrequested, or the next stream would get a closed connection."""
     with socket.create_server(("127.0.0.1", 0)) as listening:
         loop, lost = asyncio.get_running_loop(), asyncio.Event()
-        _, pipe = await loop.create_connection(Pipe, *listening.getsockname())
+        _, pipe = await loop.create_connection(FramedConnection, *listening.getsockname())
         pipe.on_lost = lost.set
-        pipe.get_buffer(-1)[:5] = bytes((Frame.END, 0, 0, 0, 0))
+        pipe.get_buffer(-1)[:5] = bytes((FrameKind.END, 0, 0, 0, 0))
         pipe.buffer_updated(5)
-        assert await pipe.receive() == (Frame.END, b"")
+        assert await pipe.receive() == (FrameKind.END, b"")
         listening.accept()[0].close()
         await asyncio.wait_for(lost.wait(), 10)
         assert pipe.lost
@@ -141,12 +147,12 @@ async def test_probe_connection_is_not_reused() -> None:
     greeting, received = bytes(16), asyncio.get_running_loop().create_future()
 
     async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        writer.write(bytes((Frame.DATA, 0, 0, 0, len(greeting))) + greeting)
+        writer.write(bytes((FrameKind.DATA, 0, 0, 0, len(greeting))) + greeting)
         received.set_result(await reader.read())
         writer.close()
 
     async with await asyncio.start_server(greet, "127.0.0.1", 0) as server:
-        lane = ByteLane("127.0.0.1")
+        lane = TcpConnectionPool("127.0.0.1")
         await lane.find(server.sockets[0].getsockname()[1].to_bytes(2, "big") + greeting)
         assert lane.is_usable
         assert await asyncio.wait_for(received, 10) == b""
@@ -155,7 +161,7 @@ async def test_probe_connection_is_not_reused() -> None:
 async def test_streams_survive_certificate_renewal(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     certificates = Certificates(authority.files())
-    listener, lane = Listener(echo, certificates), ByteLane("127.0.0.1", certificates)
+    listener, lane = Listener(echo, certificates), TcpConnectionPool("127.0.0.1", certificates)
     await listener.start("127.0.0.1")
     try:
         await lane.find(listener.place)

@@ -16,7 +16,7 @@ from tests.contract.wire_harness import Callee, caller, listening, use_direct_st
 MESSAGES = [b"first", b"second"]
 
 
-class CutPipe(byte_streams.Pipe):
+class CutPipe(byte_streams.FramedConnection):
     """Receives one byte at a time. Both ends share the budget `left`; the end that exceeds it aborts."""
 
     left: int | None = None
@@ -47,7 +47,7 @@ async def download(peers, name):
 
 @pytest.mark.parametrize("transfer", [upload, download])
 async def test_cut_transfer_is_never_truncated_and_the_next_succeeds(transfer, monkeypatch):
-    monkeypatch.setattr(byte_streams, "Pipe", CutPipe)
+    monkeypatch.setattr(byte_streams, "FramedConnection", CutPipe)
     monkeypatch.setattr(CutPipe, "left", None)
     stored = []
 

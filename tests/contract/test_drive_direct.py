@@ -19,7 +19,7 @@ from node.limits import DRIVE_DIRECT_FILE_BYTES, MIB
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
-from node.storage_engine.shards import direct, files
+from node.storage_engine.shards import direct_io, files
 from tests.contract.drive_harness import LONG_S, NO_RESERVE, SETTINGS, running_drive
 
 DATA = b"1" * 16
@@ -29,7 +29,7 @@ class Drive:
     """Writes one shard file with random content through `ShardFiles`."""
 
     def __init__(self, path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        block = direct.block_bytes(str(path))
+        block = direct_io.block_bytes(str(path))
         if not block:
             pytest.skip("the temporary folder is on neither ext4 nor XFS")
         self.arena = mmap.mmap(-1, 4 * MIB)
@@ -93,7 +93,7 @@ def test_only_the_last_partial_block_is_buffered(drive, seed):
         begin, at = at, min(at + step, drive.size)
         assert drive.write(begin, at) == drive_ops.Done()
     assert drive.is_whole()
-    assert drive.cached_bytes == drive.size % direct.block_bytes(str(drive.path))
+    assert drive.cached_bytes == drive.size % direct_io.block_bytes(str(drive.path))
     assert drive.descriptors() == 0
 
 
@@ -153,4 +153,4 @@ async def test_drive_process_honours_direct_io_settings(drive, tmp_path, setting
 
 
 def test_no_direct_io_on_other_file_systems():
-    assert direct.block_bytes("/proc") == direct.block_bytes("/no/such/folder") == 0
+    assert direct_io.block_bytes("/proc") == direct_io.block_bytes("/no/such/folder") == 0

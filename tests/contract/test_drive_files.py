@@ -16,7 +16,7 @@ from node.limits import DRIVE_WRITE_BEHIND_BYTES, MIB
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol.drive_ops import DriveFault
-from node.protocol.register import Repaired
+from node.protocol.register import RepairTransition
 from node.storage_engine import layout
 from node.storage_engine.shards import files
 from node.storage_engine.shards.writeback import start_writing
@@ -153,7 +153,7 @@ async def test_file_stays_readable_while_it_is_repaired(tmp_path: Path) -> None:
         assert await world.stage(data, b"whole bytes!") == STAGED
         assert await world.read(data, 12) == b"whole bytes!"
         repair = drive_ops.Repair(KEY, object_record(epoch, data=(data,)))
-        assert await world.ask(repair) == drive_ops.RepairDone(Repaired.PRESENT)
+        assert await world.ask(repair) == drive_ops.RepairDone(RepairTransition.PRESENT)
         await world.crash()
         await world.ask(drive_ops.HealthCheck())
         assert await world.read(data, 12) == b"whole bytes!"

@@ -10,7 +10,7 @@ import pytest
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol.drive_ops import DriveFault
-from node.protocol.register import Repaired
+from node.protocol.register import RepairTransition
 from node.runtime.mounts import may_be_taken
 from tests.contract.drive_harness import (
     DRIVE,
@@ -48,7 +48,7 @@ async def test_rebuilding_drive_rejects_requests_for_missing_keys(
             assert fault(await world.ask(half)) == DriveFault.REBUILDING
         whole = drive_ops.Repair(HAD, record, b"shard", highest=later, refill=True)
         repaired = await world.ask(whole)
-        assert repaired == drive_ops.RepairDone(Repaired.ADDED)
+        assert repaired == drive_ops.RepairDone(RepairTransition.ADDED)
         state = await world.ask(drive_ops.Read(HAD, True))
         assert isinstance(state, drive_ops.KeyState) and state.entries[0].shard == b"shard"
         assert state.highest == later, "what the lost drive may have promised"

@@ -15,9 +15,9 @@ import pytest
 
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from node.storage_engine import layout, recheck
+from node.storage_engine import layout, sync_failure_recovery
 from node.storage_engine.ack_record import AckRecord
-from node.storage_engine.catalog import log_tail
+from node.storage_engine.catalog import wal_truncation
 from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.faults import DriveError
 from node.storage_engine.server import HEAD, Server
@@ -238,6 +238,8 @@ def test_unreadable_log_tail_is_truncated_only_if_unallocated(
 
     monkeypatch.setattr(os, "pread", failing)
     if not on_the_device:
-        monkeypatch.setattr(log_tail, "is_unallocated", lambda _, offset: offset >= len(synced))
-    recheck.drop_cached(str(tmp_path))
+        monkeypatch.setattr(
+            wal_truncation, "is_unallocated", lambda _, offset: offset >= len(synced)
+        )
+    sync_failure_recovery.drop_cached(str(tmp_path))
     assert (tmp_path / name).read_bytes() == (synced + tail if on_the_device else synced)

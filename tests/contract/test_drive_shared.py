@@ -16,7 +16,7 @@ from node.errors import TargetFailed
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.runtime.arena import Arena
-from node.runtime.drive_client import SharedDrive
+from node.runtime.drive_client import WorkerDriveClient
 from node.storage_engine.message_reader import HEAD
 from node.storage_engine.worker_handoff import ARENA_SHIFT
 from tests.contract.drive_harness import (
@@ -42,7 +42,7 @@ class Caller(DriveHarness):
         self.path = node.path
         self.node, self.number = node, number
         self.arena = Arena(ARENA_BYTES, owner=number)
-        self.drive = SharedDrive(str(node.path))  # type: ignore[assignment]
+        self.drive = WorkerDriveClient(str(node.path))  # type: ignore[assignment]
         self.drive.start()
 
     def connect(self) -> None:

@@ -18,7 +18,7 @@ from node.iam_api import responses
 from node.iam_api.actions import ACTIONS, VERSIONS
 from node.iam_api.errors import Refused
 from node.iam_api.parameters import READERS
-from node.iam_api.responses import Entries
+from node.iam_api.responses import MapEntries
 from tests.fakes.response_schema import service_model
 from tests.fakes.s3_server import S3TestServer, error_of, listening
 from tests.unit.identity_cluster import REGION
@@ -45,7 +45,7 @@ def trust(principal: object, action: str | list[str] = "sts:AssumeRole", **more:
 
 def check_shape(value: Any, shape: Any, where: str) -> None:
     """Asserts that the value has all required members of the shape and no unknown ones."""
-    if isinstance(value, Entries):
+    if isinstance(value, MapEntries):
         assert shape.type_name == "map", where
     elif shape.type_name == "structure":
         assert set(value) <= set(shape.members), (where, set(value) - set(shape.members))

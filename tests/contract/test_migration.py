@@ -19,7 +19,7 @@ from node.errors import CodedError
 from node.migration.admin import Migrations
 from node.migration.job import Task
 from node.protocol import record as records
-from node.runtime.http import HttpClient, HttpResponse
+from node.runtime.http_client import HttpClient, HttpResponse
 from tests.conformance.one_node import OneNode, running
 from tests.fakes.in_process_cluster import InProcessCluster
 

@@ -9,12 +9,14 @@ from dataclasses import replace
 import pytest
 
 from node.s3.operations.table import IMPLEMENTED
-from node.s3.types import Level, Operation
+from node.s3.types import Operation, ResourceLevel
 from tests.contract.test_s3_unauthorized import Keys, Setup
 from tests.fakes.invalid_requests import BUCKET, RawClient, good, ids
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, listening
 
-ASKED = [row for row in IMPLEMENTED if row.level is Level.OBJECT and row.method != "OPTIONS"]
+ASKED = [
+    row for row in IMPLEMENTED if row.level is ResourceLevel.OBJECT and row.method != "OPTIONS"
+]
 MISSING = f"/{BUCKET}/missing"
 OLD = (("versionId", "null"),)
 

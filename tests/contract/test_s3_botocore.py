@@ -23,7 +23,7 @@ from iam.sigv4 import presign, sign_headers
 from node import limits
 from node.errors import QuorumLost
 from node.s3.operations.table import IMPLEMENTED, OPERATIONS
-from node.s3.types import Level
+from node.s3.types import ResourceLevel
 from node.xml_writer import DECLARATION
 from tests.contract import encryption_scenario, versioning_scenario
 from tests.fakes.checksums import checksum
@@ -85,7 +85,7 @@ def code_of(error: pytest.ExceptionInfo[ClientError]) -> tuple[str, int]:
 # ---- the operation table ----
 
 
-def _model_rows() -> dict[str, tuple[str, Level, frozenset[str]]]:
+def _model_rows() -> dict[str, tuple[str, ResourceLevel, frozenset[str]]]:
     model = service_model()
     rows = {}
     for name in model.operation_names:
@@ -103,11 +103,11 @@ def _model_rows() -> dict[str, tuple[str, Level, frozenset[str]]]:
                 ):
                     keys.add(value.serialization["name"])
         level = (
-            Level.OBJECT
+            ResourceLevel.OBJECT
             if "{Key+}" in path
-            else Level.BUCKET
+            else ResourceLevel.BUCKET
             if "{Bucket}" in path
-            else Level.SERVICE
+            else ResourceLevel.SERVICE
         )
         rows[name] = (operation.http["method"], level, frozenset(keys))
     return rows
@@ -756,7 +756,7 @@ def test_unimplemented_operation_is_named_in_error(
     from botocore.awsrequest import AWSRequest
     from botocore.credentials import Credentials
 
-    path = f"/{bucket}" + ("/k" if row.level is Level.OBJECT else "")
+    path = f"/{bucket}" + ("/k" if row.level is ResourceLevel.OBJECT else "")
     query = "&".join(f"{item}=1" if item == "id" else item for item in row.query)
     url = f"http://127.0.0.1:{world.port}{path}" + (f"?{query}" if query else "")
     signed = AWSRequest(row.method, url, data=b"")

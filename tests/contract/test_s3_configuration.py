@@ -15,7 +15,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from iam.model import canonical_id
-from node.buckets.access_log import TARGET, PartitionDateSource, Target
+from node.buckets.access_log import TARGET, LogDestination, PartitionDateSource
 from tests.contract import object_lock_scenario
 from tests.contract.test_s3_botocore import client_of, code_of
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, error_of
@@ -344,9 +344,9 @@ def test_access_log_key_formats(s3: Any, bucket: str, world: S3TestServer) -> No
         enabled = {"TargetBucket": bucket, "TargetPrefix": "log/", "TargetObjectKeyFormat": form}
         return {"Bucket": bucket, "BucketLoggingStatus": {"LoggingEnabled": enabled}}
 
-    def lines_go_to() -> Target:
+    def lines_go_to() -> LogDestination:
         info = world.in_loop(world.store.head_bucket(bucket, deadline=world.deadline()))
-        return msgspec.json.decode(info.settings[TARGET], type=Target)
+        return msgspec.json.decode(info.settings[TARGET], type=LogDestination)
 
     place = f"log/000000000000/us-east-1/{bucket}/"
     forms: tuple[tuple[dict[str, Any], str, PartitionDateSource | None], ...] = (
@@ -363,7 +363,7 @@ def test_access_log_key_formats(s3: Any, bucket: str, world: S3TestServer) -> No
         s3.put_bucket_logging(**wanted)
         found = s3.get_bucket_logging(Bucket=bucket)["LoggingEnabled"]
         assert found == wanted["BucketLoggingStatus"]["LoggingEnabled"]
-        assert lines_go_to() == Target(bucket, prefix, dates)
+        assert lines_go_to() == LogDestination(bucket, prefix, dates)
     unknown: dict[str, Any] = {"PartitionDateSource": "Tomorrow"}
     for wrong in ({"PartitionedPrefix": unknown}, {"SimplePrefix": {}, "PartitionedPrefix": {}}):
         assert error_of(s3.put_bucket_logging, **target(**wrong)) == ("MalformedXML", 400)

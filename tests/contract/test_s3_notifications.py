@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.buckets.outbox import Outbox
+from node.buckets.event_outbox import Outbox
 from node.model.notifications import Event
 from tests.fakes.s3_server import FakeSettings, S3TestServer, client_of, error_of, listening
 

@@ -12,7 +12,7 @@ from node.config.options import RemoteTargetConfig, Secret
 from node.errors import CodedError, TargetFailed
 from node.model.replication import REPLICA_HEADER
 from node.remote_s3.client import RemoteBucket
-from node.runtime.http import HttpClient
+from node.runtime.http_client import HttpClient
 from node.runtime.system import SystemClock
 from tests.fakes.s3_server import (
     ROOT,

@@ -15,7 +15,7 @@ from botocore.config import Config
 from iam.signer import presign
 from node.s3.authorization import requester_pays
 from node.s3.operations.table import IMPLEMENTED
-from node.s3.types import Level
+from node.s3.types import ResourceLevel
 from tests.contract.test_iam_botocore import document
 from tests.fakes.response_schema import service_model
 from tests.fakes.s3_server import HTTP, S3TestServer, error_of, listening
@@ -193,9 +193,9 @@ def test_charged_operations_match_model() -> None:
         operation = model.operation_model(row.name)
         output = operation.output_shape
         charged = output is not None and "RequestCharged" in output.members
-        if row.level is Level.OBJECT and not charged:
+        if row.level is ResourceLevel.OBJECT and not charged:
             silent.add(row.name)
-        if row.name.startswith("List") and charged and row.level is Level.BUCKET:
+        if row.name.startswith("List") and charged and row.level is ResourceLevel.BUCKET:
             listings.add(row.name)
     assert listings == requester_pays.LISTINGS
     assert silent == requester_pays.WITHOUT_CHARGED_HEADER

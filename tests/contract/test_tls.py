@@ -19,7 +19,7 @@ from botocore.config import Config
 
 from node.config.tls import TlsFiles
 from node.errors import ConfigError, TargetFailed
-from node.runtime import files
+from node.runtime import file_reader
 from node.runtime.grpc_wire import GrpcServer, GrpcWire
 from node.runtime.tls import Certificates
 from tests.fakes.authority import Authority
@@ -71,7 +71,7 @@ async def test_a_renewed_certificate_needs_no_restart(tmp_path: Path) -> None:
 async def test_hung_mount_blocks_one_thread_and_keeps_the_certificate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(files, "FILE_READ_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(file_reader, "FILE_READ_TIMEOUT_S", 0.05)
     certificates = Certificates(Authority(tmp_path).files())
     used = certificates.material
     threads = []

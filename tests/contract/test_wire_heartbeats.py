@@ -8,7 +8,7 @@ import threading
 import time
 from collections.abc import AsyncIterator, Callable
 
-from node.cluster.detector import DetectorRules, Status
+from node.cluster.failure_detector import DetectorRules, PeerStatus
 from node.cluster.membership import Membership
 from node.guard.observer import NullObserver
 from node.rpc.auth import ClusterKeys, IncarnationTable
@@ -70,7 +70,7 @@ class Node:
         )
         self.membership.start()
 
-    def status(self, peer: str) -> Status:
+    def status(self, peer: str) -> PeerStatus:
         assert self.membership is not None
         return self.membership.state(peer).status
 
@@ -96,7 +96,7 @@ async def test_two_nodes_find_each_other_and_exchange_versions() -> None:
     async with two_nodes() as (a, b):
         a.begin(b.name, incarnation=11)
         b.begin(a.name, incarnation=22)
-        await until(lambda: a.status(b.name) is Status.UP and b.status(a.name) is Status.UP)
+        await until(lambda: a.status(b.name) is PeerStatus.UP and b.status(a.name) is PeerStatus.UP)
         assert a.membership is not None and b.membership is not None
         a.membership.publish("identity", 42)
         await until(lambda: b.membership.state(a.name).versions == {"identity": 42})  # type: ignore[union-attr]
@@ -109,14 +109,14 @@ async def test_stopped_node_goes_offline_and_online_again() -> None:
     async with two_nodes() as (a, b):
         a.begin(b.name)
         b.begin(a.name, incarnation=1)
-        await until(lambda: a.status(b.name) is Status.UP)
+        await until(lambda: a.status(b.name) is PeerStatus.UP)
         await b.stop()
-        await until(lambda: a.status(b.name) is Status.DEAD)
+        await until(lambda: a.status(b.name) is PeerStatus.DEAD)
         again = Node()
         await again.listen(int(b.name.rpartition(":")[2]))
         again.begin(a.name, incarnation=2)
         try:
-            await until(lambda: a.status(b.name) is Status.UP)
+            await until(lambda: a.status(b.name) is PeerStatus.UP)
             assert [what for what, _ in a.links.log] == ["returned", "lost", "returned"]
         finally:
             await again.stop()
@@ -128,7 +128,7 @@ async def test_nodes_of_different_secrets_never_count_as_up() -> None:
         b.begin(a.name, secret=b"another cluster's")
         assert a.membership is not None
         await until(lambda: a.membership.refused.get(WRONG_SECRET, 0) >= 3)  # type: ignore[union-attr]
-        assert a.status(b.name) is Status.UNKNOWN
+        assert a.status(b.name) is PeerStatus.UNKNOWN
         assert a.membership.alive() == ()
 
 
@@ -160,13 +160,15 @@ async def test_heartbeats_continue_and_report_lag_while_the_loop_is_blocked() ->
         await asyncio.to_thread(ready.wait, 20)
         a.begin(names["b"])
         names["a"] = a.name
-        await until(lambda: a.status(names["b"]) is Status.UP)
+        await until(lambda: a.status(names["b"]) is PeerStatus.UP)
         blocked_until = time.monotonic() + 20
         while max(lags, default=0.0) < 0.5 and time.monotonic() < blocked_until:
             time.sleep(0.05)  # noqa: ASYNC251 - blocks the loop on purpose
         assert max(lags) >= 0.5
         await until(lambda: lags[-1] < 0.3)
-        assert a.status(names["b"]) is Status.UP, "a blocked local loop is not blamed on the peer"
+        assert a.status(names["b"]) is PeerStatus.UP, (
+            "a blocked local loop is not blamed on the peer"
+        )
     finally:
         stop.set()
         await asyncio.to_thread(thread.join, 20)

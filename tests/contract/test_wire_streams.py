@@ -15,7 +15,7 @@ from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS
 from node.peer_api.inbound import PeerContext
-from node.rpc.client import Peers
+from node.rpc.client import PeerClient
 from node.rpc.methods import Lane
 from node.runtime import grpc_wire
 from node.runtime.system import SystemClock
@@ -25,13 +25,13 @@ from tests.fakes.waiting import until
 
 MIB = 1 << 20
 
-Caller = Callable[..., contextlib.AbstractAsyncContextManager[Peers]]
+Caller = Callable[..., contextlib.AbstractAsyncContextManager[PeerClient]]
 
 
 @pytest.fixture(params=["over gRPC", "past gRPC"])
 def caller(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Caller:
     @contextlib.asynccontextmanager
-    async def connected(name: str, **options: object) -> AsyncIterator[Peers]:
+    async def connected(name: str, **options: object) -> AsyncIterator[PeerClient]:
         async with wire_harness.caller(name, **options) as peers:
             if request.param == "past gRPC":
                 await wire_harness.use_direct_streams(peers, name)

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from node.guard.guard import Guard
 from node.peer_api.inbound import Answer, Handler, Inbound, PeerContext
 from node.rpc.auth import ClusterKeys, IncarnationTable
-from node.rpc.client import Peers
+from node.rpc.client import PeerClient
 from node.rpc.link import Identity
 from node.rpc.methods import LINK_LANES, Lane, Method
 from node.runtime.grpc_wire import GrpcConnection, GrpcServer, GrpcWire
@@ -80,8 +80,8 @@ def make_peers(
     wire: Wire | None = None,
     clock: SystemClock = CLOCK,
     request_id: Callable[[], str] = str,
-) -> Peers:
-    return Peers(
+) -> PeerClient:
+    return PeerClient(
         me=Identity(node=me, incarnation=incarnation, keys=ClusterKeys(secret)),
         peers=names,
         wire=wire or GrpcWire(),
@@ -102,7 +102,7 @@ def within(seconds: float) -> float:
 
 
 @contextlib.asynccontextmanager
-async def caller(*names: str, linked: bool = True, **options: object) -> AsyncIterator[Peers]:
+async def caller(*names: str, linked: bool = True, **options: object) -> AsyncIterator[PeerClient]:
     peers = make_peers(*names, **options)  # type: ignore[arg-type]
     peers.start()
     try:
@@ -113,7 +113,7 @@ async def caller(*names: str, linked: bool = True, **options: object) -> AsyncIt
         await peers.stop()
 
 
-async def use_direct_streams(peers: Peers, name: str) -> None:
+async def use_direct_streams(peers: PeerClient, name: str) -> None:
     """Sets up direct TCP streams now, so that even the first transfer uses them."""
     session = await peers.links[name, Lane.BULK].ready()
     assert isinstance(session.connection, GrpcConnection)

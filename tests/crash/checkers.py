@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable, Mapping
 
 from node.protocol.record import Kind, decode
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from tests.crash.drive import CrashDrive
 from tests.crash.scenario import Scenario
 from tests.crash.world import CrashCluster
@@ -98,8 +98,10 @@ def registers_agree(world: CrashCluster) -> None:
         for index, drive in enumerate(node.drives):
             drives += 1
             named: dict[bytes, int] = {}
-            for row, value in drive.disk.engine.scan(rows.REGISTER, rows.after(rows.REGISTER)):
-                entries = rows.decode_register(row, value).entries
+            for row, value in drive.disk.engine.scan(
+                row_format.REGISTER, row_format.after(row_format.REGISTER)
+            ):
+                entries = row_format.decode_register(row, value).entries
                 held = tuple(entry.epoch for entry in entries)
                 where = versions.setdefault(row[1:], {})
                 where.setdefault(held, []).append(f"{node.name} drive {index + 1}")
@@ -128,11 +130,13 @@ def no_orphaned_parts(world: CrashCluster) -> None:
     """Checks that finished uploads left no part or upload records."""
     drive = world.up()[0].drives[0]
     found = []
-    for row, value in drive.disk.engine.scan(rows.REGISTER, rows.after(rows.REGISTER)):
+    for row, value in drive.disk.engine.scan(
+        row_format.REGISTER, row_format.after(row_format.REGISTER)
+    ):
         bucket, _, name = row[1:].partition(b"\0")
         if bucket != b".holdfast.sys" or not name.startswith((b"part/", b"multipart/")):
             continue
-        entries = rows.decode_register(row, value).entries
+        entries = row_format.decode_register(row, value).entries
         if entries and decode(entries[-1].record).kind == Kind.OBJECT:
             found.append(name)
     assert not found, f"an upload that has ended left {found}"

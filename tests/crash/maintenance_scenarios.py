@@ -11,8 +11,8 @@ from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
-from node.repair.pending import rank_of
-from node.storage_engine.catalog import rows
+from node.repair.work_assignment import rank_of
+from node.storage_engine.catalog import row_format
 from tests.crash.scenario import (
     KEY,
     LARGE_NEW,
@@ -190,7 +190,7 @@ async def _collect(world: CrashCluster, at: int = COORDINATOR) -> None:
 
 async def _collected(world: CrashCluster) -> None:
     """Checks that the tombstone finally leaves every drive and that the key can be written again."""
-    row = rows.REGISTER + records.catalog_key("bucket", world.notes["key"])
+    row = row_format.REGISTER + records.catalog_key("bucket", world.notes["key"])
 
     def held() -> bool:
         return any(disk.engine.get(row) for disks in world.disks.values() for disk in disks)

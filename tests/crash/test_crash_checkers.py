@@ -16,7 +16,7 @@ from node.objects.upload_records import UploadRecords
 from node.protocol import drive_ops
 from node.protocol import register as reg
 from node.protocol.drive_ops import DriveFault
-from node.protocol.read_rules import Outcome, Verdict, evaluate_responses
+from node.protocol.read_rules import ReadOutcome, Verdict, evaluate_responses
 from node.protocol.record import Kind
 from node.quorum.lookup import Lookup
 from node.repair.key_repair import KeyRepairer, RepairResult
@@ -152,8 +152,8 @@ def test_detects_read_of_an_in_doubt_version(monkeypatch: pytest.MonkeyPatch) ->
 
     def believe(*arguments: Any, **options: Any) -> Verdict:
         verdict = evaluate_responses(*arguments, **options)
-        if verdict.outcome is Outcome.UNKNOWN:
-            return replace(verdict, outcome=Outcome.VERSION)
+        if verdict.outcome is ReadOutcome.UNKNOWN:
+            return replace(verdict, outcome=ReadOutcome.VERSION)
         return verdict
 
     monkeypatch.setattr("node.quorum.lookup.evaluate_responses", believe)

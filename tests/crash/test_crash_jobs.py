@@ -6,7 +6,7 @@ import pytest
 
 from node.errors import NoSuchKey
 from node.limits import COLLECT_GRACE_S
-from node.model import cold
+from node.model import cold_storage
 from tests.fakes.in_process_cluster import InProcessCluster, content, simulate, simulate_with
 from tests.unit.test_cold_data import ARCHIVE, GRACE_S, LARGE, ColdCluster, small_and_quick  # noqa: F401
 from tests.unit.test_jobs_tombstones import KEYS, collect_all, deleted, repaired, run_collector
@@ -66,7 +66,7 @@ def test_power_off_during_transition_loses_and_leaks_nothing(moment: int) -> Non
         await world.power_on(1)
         await world.midnight()
         await world.work()
-        assert cold.storage_class(await world.record()) == "COLD"
+        assert cold_storage.storage_class(await world.record()) == "COLD"
         await asyncio.sleep(GRACE_S)
         await world.midnight()
         await world.work()

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from node.errors import Unavailable
-from node.identity.directory_encryption import DirectoryCipher, Keks
+from node.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys
 from node.identity.drive_copies import DriveCopies
 from node.identity.key_usage import KeyUsageTracker
 from node.identity.replica import DirectoryReplica
@@ -21,7 +21,7 @@ from tests.crash.points import Event, Kind, Point, Unsynced, Victim, When
 from tests.fakes.in_process_cluster import REQUEST_TIMEOUT_S, FakeNode, InProcessCluster
 
 COORDINATOR, OTHER = 2, 1  # a read at the coordinator queries OTHER first
-_KEKS = Keks(own=(b"k" * 32,))  # deriving real keys takes 0.2 s each
+_KEKS = KeyEncryptionKeys(own=(b"k" * 32,))  # deriving real keys takes 0.2 s each
 
 
 class EventCounter:

@@ -17,7 +17,7 @@ from node.errors import CodedError
 from node.guard.guard import Guard
 from node.iam_api.local_client import LocalIamClient
 from node.identity.openid import TokenVerifier
-from node.runtime.http import fetch
+from node.runtime.http_client import fetch
 from node.s3.app import create_app
 from tests.fakes.local_store import LocalStore
 from tests.fakes.s3_server import FakeHealth, FakeMetrics, log_into

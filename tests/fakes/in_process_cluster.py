@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 
 from erasure.geometry import Geometry, default_parity, layout
 from node.app.engine import Engine
-from node.cluster.membership import Status
+from node.cluster.membership import PeerStatus
 from node.cluster.pools import LEVEL
 from node.cluster.topology import ErasureSet, Slot, Topology
 from node.config.feature_levels import NEWEST
@@ -30,15 +30,15 @@ from node.guard.policy import PEER_METHODS
 from node.limits import DRIVE_UNLINK_AFTER_S, MIB, OFFLINE_AFTER_S, QUIET_AFTER_S, SUSPECT_AFTER_S
 from node.model.objects import NewObject
 from node.objects.store import ObjectStore
-from node.observe.condition import Avoidance
+from node.observe.failure_prediction import AvoidanceLevel
 from node.observe.metrics import Metrics
 from node.peer_api.inbound import PeerContext
 from node.quorum.epoch_cache import EpochCache
-from node.quorum.sets import DRIVES_ONLINE, VIEW
+from node.quorum.erasure_sets import DRIVES_ONLINE, VIEW
 from node.repair.redundancy_scan import RedundancyReport
 from node.rpc.methods import Method
 from node.runtime.arena import Arena
-from node.runtime.http import HttpResponse
+from node.runtime.http_client import HttpResponse
 from node.runtime.ports import Clock
 from node.shards.bodies import BytesBody
 from tests.fakes.memory_drive import Disk, MemoryDrive
@@ -75,13 +75,13 @@ class NullMetrics:
     """Accepts any metrics call. Tests replace the methods that they want to observe."""
 
     def __init__(self) -> None:
-        self.avoided: dict[str, Avoidance] = {}  # by peer name or drive path
+        self.avoided: dict[str, AvoidanceLevel] = {}  # by peer name or drive path
         vars(self).update(dict.fromkeys(_SUBSYSTEMS, self))
 
-    def drive_step(self, drive: str) -> Avoidance:
-        return self.avoided.get(drive, Avoidance.PREFERRED)
+    def drive_step(self, drive: str) -> AvoidanceLevel:
+        return self.avoided.get(drive, AvoidanceLevel.PREFERRED)
 
-    def peers_from(self, step: Avoidance) -> list[str]:
+    def peers_from(self, step: AvoidanceLevel) -> list[str]:
         return [name for name, reached in self.avoided.items() if reached >= step]
 
     def __getattr__(self, name: str) -> Callable[..., None]:
@@ -105,25 +105,25 @@ class FakeMembership:
     def __init__(self, world: InProcessCluster, me: str) -> None:
         self._world = world
         self._me = me
-        self._status = {name: Status.UP for name in world.names if name != me}
+        self._status = {name: PeerStatus.UP for name in world.names if name != me}
         self._changed_at = dict.fromkeys(self._status, world.clock.monotonic())
         self._published: dict[str, int] = {}
         self.changes = 0
         self.propagated: dict[str, int] = {}  # the published values that have reached the peers
-        self._callbacks: list[Callable[[str, Status, Status], None]] = []
+        self._callbacks: list[Callable[[str, PeerStatus, PeerStatus], None]] = []
 
     @property
     def incarnation(self) -> int:
         return self._world.nodes[self._me].process.incarnation
 
     def alive(self) -> tuple[str, ...]:
-        return tuple(n for n, s in self._status.items() if s in (Status.UP, Status.SUSPECT))
+        return tuple(n for n, s in self._status.items() if s in (PeerStatus.UP, PeerStatus.SUSPECT))
 
     def is_dead(self, peer: str) -> bool:
-        return self._status[peer] is Status.DEAD
+        return self._status[peer] is PeerStatus.DEAD
 
     def is_suspect(self, peer: str) -> bool:
-        return self._status[peer] in (Status.SUSPECT, Status.DEAD)
+        return self._status[peer] in (PeerStatus.SUSPECT, PeerStatus.DEAD)
 
     def is_quiet(self, peer: str) -> bool:
         node = self._world.nodes[peer]
@@ -151,7 +151,7 @@ class FakeMembership:
     def published_by(self, peer: str, name: str) -> int:
         return int(self._world.nodes[peer].membership.propagated.get(name, 0))
 
-    def on_change(self, callback: Callable[[str, Status, Status], None]) -> None:
+    def on_change(self, callback: Callable[[str, PeerStatus, PeerStatus], None]) -> None:
         self._callbacks.append(callback)
 
     def published(self, name: str) -> int:
@@ -163,7 +163,7 @@ class FakeMembership:
             HEARTBEAT_S / 2, lambda: self.propagated.__setitem__(name, version)
         )
 
-    def set_status(self, peer: str, status: Status) -> None:
+    def set_status(self, peer: str, status: PeerStatus) -> None:
         before = self._status[peer]
         if before is status:
             return
@@ -171,19 +171,19 @@ class FakeMembership:
         self.changes += 1
         self._changed_at[peer] = self._world.clock.monotonic()
         guard = self._world.nodes[self._me].guard
-        if status is Status.DEAD:
+        if status is PeerStatus.DEAD:
             guard.fail_waiting(peer)
             for stream in list(self._world.streams):
                 if (stream.process.name, stream.peer) == (peer, self._me):
                     stream.break_off()
-        elif before is Status.DEAD:
+        elif before is PeerStatus.DEAD:
             guard.allow(peer)
         for callback in self._callbacks:
             callback(peer, before, status)
 
 
 class FakePeers:
-    """Replaces `node.rpc.client.Peers` with guarded calls of the peer's handlers."""
+    """Replaces `node.rpc.client.PeerClient` with guarded calls of the peer's handlers."""
 
     def __init__(self, world: InProcessCluster, node: FakeNode) -> None:
         self._world = world
@@ -692,10 +692,10 @@ class InProcessCluster:
         loop = asyncio.get_running_loop()
         loop.call_soon(_end, node.process)
         process = node.process
-        loop.call_later(SUSPECT_AFTER_S, self._declare, process, Status.SUSPECT)
-        loop.call_later(OFFLINE_AFTER_S, self._declare, process, Status.DEAD)
+        loop.call_later(SUSPECT_AFTER_S, self._declare, process, PeerStatus.SUSPECT)
+        loop.call_later(OFFLINE_AFTER_S, self._declare, process, PeerStatus.DEAD)
 
-    def _declare(self, process: NodeProcess, status: Status) -> None:
+    def _declare(self, process: NodeProcess, status: PeerStatus) -> None:
         if self.nodes[process.name].process is not process:
             return
         for other in self.up():
@@ -711,13 +711,13 @@ class InProcessCluster:
         node = self.nodes[name] = self._new_node(name)
         for other in self.nodes.values():
             if not other.process.alive:
-                node.membership.set_status(other.name, Status.DEAD)
+                node.membership.set_status(other.name, PeerStatus.DEAD)
         self.run_in(node.process, node.start)
         await asyncio.sleep(HEARTBEAT_S)
         for other in self.up():
             if other.name != name:
                 # A new incarnation implies that the old one is offline.
-                for status in (Status.DEAD, Status.UP):
+                for status in (PeerStatus.DEAD, PeerStatus.UP):
                     self.run_in(
                         other.process, lambda o=other, s=status: o.membership.set_status(name, s)
                     )

@@ -23,7 +23,7 @@ from iam.model import canonical_id
 from iam.signer import encode_pairs, sign_headers
 from node.s3.errors import known_codes, status_of
 from node.s3.operations.table import OPERATIONS
-from node.s3.types import BodyKind, Level, Operation
+from node.s3.types import BodyKind, Operation, ResourceLevel
 from tests.fakes.response_schema import service_model
 
 BUCKET, EMPTY_BUCKET, KEY = "abused-bucket", "empty-bucket", "abused-key"
@@ -187,7 +187,11 @@ _MORE_HEADERS = (
 
 def good(row: Operation, upload: str) -> Case:
     """Returns a valid request for the operation."""
-    path = {Level.SERVICE: "/", Level.BUCKET: f"/{BUCKET}", Level.OBJECT: f"/{BUCKET}/{KEY}"}
+    path = {
+        ResourceLevel.SERVICE: "/",
+        ResourceLevel.BUCKET: f"/{BUCKET}",
+        ResourceLevel.OBJECT: f"/{BUCKET}/{KEY}",
+    }
     needed = dict(_NEEDED_QUERY.get(row.name, ()))
     query = [pair for pair in needed.items() if pair[0] not in row.query]
     for item in row.query:
@@ -618,7 +622,9 @@ class RawClient:
         absent = (
             status == 404
             and row.method == "GET"
-            and (row.level is Level.BUCKET or {"retention", "legal-hold"} & row.required_keys)
+            and (
+                row.level is ResourceLevel.BUCKET or {"retention", "legal-hold"} & row.required_keys
+            )
         )
         if (status < 300 or bool(absent)) is not row.implemented:
             self.problems.append(f"{row.name}: {status} for a good request")

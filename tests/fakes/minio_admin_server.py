@@ -16,7 +16,7 @@ from node.minio_admin.api import MinioAdminApi
 from node.minio_admin.body_encryption import BodyCipher, seal, unseal
 from node.minio_admin.dispatch import PREFIX, MinioAdminDispatcher
 from node.minio_admin.types import Services
-from node.runtime.http import fetch
+from node.runtime.http_client import fetch
 from tests.fakes.console_server import Console, FakeSettings
 from tests.fakes.in_process_cluster import InlineCpu
 from tests.fakes.s3_server import FakeMetrics

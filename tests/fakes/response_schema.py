@@ -8,7 +8,7 @@ from xml.etree import ElementTree as ET
 
 import botocore.session
 
-from node.s3.messages.documents import local
+from node.s3.messages.xml_bodies import local
 
 _COMMON_HEADERS = {"x-amz-request-id", "x-amz-id-2"}
 # Like other servers, Holdfast also reports SSE-C on completion.

@@ -27,8 +27,8 @@ from node.iam_api.api import QueryApi
 from node.identity.key_usage import KeyUsageTracker
 from node.identity.openid import TokenVerifier
 from node.identity.service import Identity
-from node.observe.recent import RingBuffer, TracedRequest
-from node.runtime.http import fetch
+from node.observe.ring_buffers import RingBuffer, TracedRequest
+from node.runtime.http_client import fetch
 from node.runtime.system import SystemClock, SystemRng
 from node.s3.app import S3App, create_app
 from node.s3.errors import refusal

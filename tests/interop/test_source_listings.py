@@ -11,7 +11,7 @@ import pytest
 from node.config.options import RemoteTargetConfig, Secret
 from node.migration.source_pages import SourcePages
 from node.remote_s3.client import RemoteBucket
-from node.runtime.http import HttpClient
+from node.runtime.http_client import HttpClient
 from node.runtime.system import SystemClock
 from tests.interop.source_data import set_versioning
 from tests.servers import garage, minio, seaweedfs

@@ -7,21 +7,23 @@ import ssl
 import pytest
 
 from node.errors import Unavailable
-from node.runtime import http
+from node.runtime import http_client
 from tests.servers.certificates import Certificates
 from tests.servers.vault import Vault
 
 
 async def discovery(url):
-    assert b"initialized" in await http.fetch(url, max_bytes=10_000)
+    assert b"initialized" in await http_client.fetch(url, max_bytes=10_000)
 
 
 async def webhook(url):
-    assert await http.post(url, b"{}") == 405
+    assert await http_client.post(url, b"{}") == 405
 
 
 async def remote_s3_and_vault(url):
-    assert (await http.HttpClient().send("GET", url, {}, b"", max_bytes=10_000)).status == 200
+    assert (
+        await http_client.HttpClient().send("GET", url, {}, b"", max_bytes=10_000)
+    ).status == 200
 
 
 @pytest.fixture(scope="module")
@@ -42,10 +44,10 @@ def trust(monkeypatch):
         paths = ssl.get_default_verify_paths()._replace(openssl_cafile=system)
         monkeypatch.setattr(ssl, "get_default_verify_paths", lambda: paths)
         monkeypatch.setenv("SSL_CERT_FILE", variable)
-        http.trust_store.cache_clear()
+        http_client.trust_store.cache_clear()
 
     yield configure
-    http.trust_store.cache_clear()
+    http_client.trust_store.cache_clear()
 
 
 @pytest.mark.parametrize("send", [discovery, webhook, remote_s3_and_vault])

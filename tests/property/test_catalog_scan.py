@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.catalog.key_ops import KeyOps
@@ -76,7 +76,7 @@ class Listing:
             found.extend(page.entries)
             if not page.more:
                 return found
-            assert page.entries, "a page that says more must make progress"
+            assert page.entries, "a page with `more` must make progress"
             after = page.entries[-1].key
 
 
@@ -186,9 +186,9 @@ def test_raw_page_digest_matches_only_the_same_writes(listing: Listing) -> None:
     # A corrupt row changes the digest.
     key = page.entries[0].key
     engine = listing.catalog.engine
-    value = engine.get(rows.REGISTER + key)
+    value = engine.get(row_format.REGISTER + key)
     assert value is not None
-    engine.write({rows.REGISTER + key: value[:-9] + bytes((value[-9] ^ 1,)) + value[-8:]}, {})
+    engine.write({row_format.REGISTER + key: value[:-9] + bytes((value[-9] ^ 1,)) + value[-8:]}, {})
     corrupt, _ = listing.scans.entries(
         drive_ops.ListEntries(start, known=drive_ops.entries_digest(page))
     )

@@ -25,7 +25,7 @@ from node.errors import CodedError
 from node.protocol.record import RecordError, decode
 from node.s3.handlers import configuration, website
 from node.s3.handlers.configuration import Configuration
-from node.s3.messages import documents, grammar
+from node.s3.messages import grammar, xml_bodies
 from node.s3.messages.forms import Form
 from node.shards.bodies import BytesBody
 from tests.fakes.invalid_requests import GOOD_DOCUMENTS
@@ -64,7 +64,7 @@ def read_xml(data: bytes) -> bool:
         kept.check(grammar.read(data, kept.root, kept.grammar))
 
     configured = _taken(CodedError, read, _CONFIGURATIONS)
-    lists = (documents.delete_entries, documents.completed_parts)
+    lists = (xml_bodies.delete_entries, xml_bodies.completed_parts)
     return _taken(CodedError, lambda each: each(data), lists) or configured
 
 

@@ -36,7 +36,7 @@ from iam.signer import sign_headers
 from node.guard.guard import Guard
 from node.iam_api.api import QueryApi
 from node.identity.openid import TokenVerifier
-from node.runtime.http import fetch
+from node.runtime.http_client import fetch
 from tests.fakes.s3_server import FakeMetrics
 from tests.fakes.virtual_time import SeededRng, run_virtual
 from tests.unit.identity_cluster import REGION, IdentityCluster

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from node.protocol import epoch as ep
 from node.protocol import register as reg
-from node.protocol.read_rules import DriveResponse, Held, Outcome, evaluate_responses
-from node.protocol.register import Entry, Register, Repaired
+from node.protocol.read_rules import DriveResponse, ReadOutcome, ReportedEntry, evaluate_responses
+from node.protocol.register import Entry, Register, RepairTransition
 from tests.model.commit_model import INIT, YES, Model
 
 ATTEMPTS = 6
@@ -72,8 +72,8 @@ class Pair:
                 self.recs = tuple(x for x in recs if x >> 1 >= epoch)
         entry = Entry(ours(epoch), True, (b"", b""))
         self.register, _, verdict = reg.repair(self.register, self.our_floor, entry)
-        assert (verdict is Repaired.BELOW_FLOOR) == refused
-        assert (verdict is Repaired.SUPERSEDED) == (newer and not refused)
+        assert (verdict is RepairTransition.BELOW_FLOOR) == refused
+        assert (verdict is RepairTransition.SUPERSEDED) == (newer and not refused)
 
     def collect(self, epoch: int) -> None:
         alone = self.recs == (epoch * 2 + 1,)
@@ -130,7 +130,7 @@ class Cluster:
                 ours(d.highest),
                 ours(d.floor),
                 tuple(
-                    Held(ours(x >> 1), ours(bases[x >> 1]), bool(x & 1), self.model.w)
+                    ReportedEntry(ours(x >> 1), ours(bases[x >> 1]), bool(x & 1), self.model.w)
                     for x in d.recs
                 ),
             )
@@ -141,7 +141,7 @@ class Cluster:
         )
         what, epoch, held, last = want
         if what == "serve":
-            outcome = Outcome.VERSION if epoch else Outcome.ABSENT
+            outcome = ReadOutcome.VERSION if epoch else ReadOutcome.ABSENT
             assert (got.outcome, got.epoch) == (outcome, ours(epoch) if epoch else b"")
             assert got.dead == tuple(map(ours, last))
             if epoch:
@@ -149,7 +149,7 @@ class Cluster:
                 flagged = any(epoch * 2 + 1 in recs for _, recs, *_ in snaps)
                 assert got.decided == flagged
         else:
-            outcome = Outcome.UNKNOWN if what == "need" else Outcome.STALE
+            outcome = ReadOutcome.UNKNOWN if what == "need" else ReadOutcome.STALE
             assert (got.outcome, got.epoch) == (outcome, ours(epoch))
             if what == "need":
                 assert (len(got.holders), got.acceptors) == (held, last)

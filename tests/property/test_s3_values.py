@@ -22,7 +22,7 @@ from node.errors import ClientError, CodedError
 from node.model import names
 from node.model.objects import ByteRange
 from node.s3 import routing
-from node.s3.messages import codec, documents
+from node.s3.messages import codec, xml_bodies
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body
 from node.s3.operations.table import IMPLEMENTED, OPERATIONS
@@ -127,9 +127,9 @@ def test_ranges_are_slices(size: int, first: int, last: int) -> None:
 @given(st.binary() | st.text().map(lambda text: text.encode("utf-8", "replace")))
 def test_no_document_breaks_the_reader(data: bytes) -> None:
     for read in (
-        documents.delete_entries,
-        documents.completed_parts,
-        documents.location_constraint,
+        xml_bodies.delete_entries,
+        xml_bodies.completed_parts,
+        xml_bodies.location_constraint,
     ):
         try:
             read(data)
@@ -141,7 +141,7 @@ def test_no_document_breaks_the_reader(data: bytes) -> None:
 def test_delete_documents_read_back(keys: list[str], quiet: bool) -> None:
     text = "".join(f"<Object><Key>{escape(key)}</Key></Object>" for key in keys)
     flag = "<Quiet>true</Quiet>" if quiet else ""
-    got_quiet, entries = documents.delete_entries(
+    got_quiet, entries = xml_bodies.delete_entries(
         f'<Delete xmlns="{codec.NAMESPACE}">{text}{flag}</Delete>'.encode()
     )
     assert (got_quiet, [entry.key for entry in entries]) == (quiet, keys)

@@ -30,7 +30,14 @@ from node.storage_engine.catalog.syncer import Encoded
 from node.storage_engine.faults import DriveError
 from node.storage_engine.message_reader import HEAD, Message
 from node.storage_engine.server import Server
-from node.storage_engine.shards import deferred_unlink, direct, files, sweep, vectored_io, verify
+from node.storage_engine.shards import (
+    deferred_unlink,
+    direct_io,
+    files,
+    orphan_sweep,
+    vectored_io,
+    verify,
+)
 from node.storage_engine.store import DriveOptions
 from tests.fakes.memory_drive import MemoryEngine
 from tests.sim.filesystem import Disk, FileSystem, SimOpen, SimOs
@@ -521,7 +528,16 @@ def installed(room: SimDrives) -> Iterator[SimDrives]:
     kept: Any = functools.partial(deferred_unlink.DeferredUnlinks, monotonic=monotonic)
     lock: Any = SimpleNamespace(flock=lambda *_: None, LOCK_EX=0, LOCK_NB=0)
     with contextlib.ExitStack() as stack:
-        for module in (direct, files, layout, store, sweep, vectored_io, watermarks, verify):
+        for module in (
+            direct_io,
+            files,
+            layout,
+            store,
+            orphan_sweep,
+            vectored_io,
+            watermarks,
+            verify,
+        ):
             stack.enter_context(mock.patch.object(module, "os", room.os))
         for module in (files, layout, store):
             stack.enter_context(mock.patch.object(module, "time", clock))
@@ -529,7 +545,7 @@ def installed(room: SimDrives) -> Iterator[SimDrives]:
             stack.enter_context(mock.patch.object(module, "threading", threads))
         stack.enter_context(mock.patch.object(layout, "open", open_, create=True))
         stack.enter_context(mock.patch.object(files, "queue", SimpleNamespace(SimpleQueue=_Jobs)))
-        stack.enter_context(mock.patch.object(direct, "block_bytes", lambda _path: 4096))
+        stack.enter_context(mock.patch.object(direct_io, "block_bytes", lambda _path: 4096))
         stack.enter_context(mock.patch.object(limits, "DRIVE_DIRECT_FILE_BYTES", _DIRECT_BYTES))
         stack.enter_context(mock.patch.object(store, "fcntl", lock))
         stack.enter_context(mock.patch.object(store, "print", room.print_line, create=True))

@@ -12,7 +12,7 @@ from node.limits import LOCK_LEASE_S
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Kind
-from node.quorum.sets import SetView
+from node.quorum.erasure_sets import SetView
 
 if TYPE_CHECKING:
     from tests.sim.world import SimMachine, SimulatedCluster

@@ -18,12 +18,16 @@ from node import limits
 from node.console.middleware import policy_name
 from node.guard.policy import ADMIN, S3_OPERATIONS
 from node.s3.operations.table import IMPLEMENTED
-from node.s3.types import BodyKind, Level, Operation
+from node.s3.types import BodyKind, Operation, ResourceLevel
 
 S3_PORT, CONSOLE_PORT = 9000, 9001
 LARGE_BYTES = 2 * limits.MIB  # large enough for streamed shard files
 
-_PATHS = {Level.SERVICE: "/", Level.BUCKET: "/bucket", Level.OBJECT: "/bucket/small"}
+_PATHS = {
+    ResourceLevel.SERVICE: "/",
+    ResourceLevel.BUCKET: "/bucket",
+    ResourceLevel.OBJECT: "/bucket/small",
+}
 _OTHER_PATHS = {
     "CreateBucket": "/another",
     "DeleteBucket": "/empty",

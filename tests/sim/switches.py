@@ -11,10 +11,10 @@ from unittest import mock
 from locks.driver import HeldLock
 from node.protocol import drive_ops, read_rules
 from node.protocol import register as registers
-from node.protocol.read_rules import DriveResponse, Outcome, Verdict
+from node.protocol.read_rules import DriveResponse, ReadOutcome, Verdict
 from node.protocol.register import Entry, Register
 from node.quorum import lookup
-from node.storage_engine.catalog.superseded import SupersededEpochs
+from node.storage_engine.catalog.superseded_commits import SupersededEpochs
 from node.storage_engine.catalog.syncer import Encoded
 from node.storage_engine.store import Store
 from tests.sim.drive import SimSyncer
@@ -74,8 +74,8 @@ def _answer_unsynced(self: SimSyncer, answers: Sequence[Encoded]) -> None:
 def _newest_is_the_version(answers: Mapping[int, DriveResponse], **options: Any) -> Verdict:
     """Serves an in-doubt version."""
     verdict = read_rules.evaluate_responses(answers, **options)
-    if verdict.outcome is Outcome.UNKNOWN:
-        return replace(verdict, outcome=Outcome.VERSION)
+    if verdict.outcome is ReadOutcome.UNKNOWN:
+        return replace(verdict, outcome=ReadOutcome.VERSION)
     return verdict
 
 
@@ -84,7 +84,7 @@ def _older_will_do(answers: Mapping[int, DriveResponse], **options: Any) -> Verd
     left = dict(answers)
     while True:
         verdict = read_rules.evaluate_responses(left, **options)
-        if verdict.outcome is not Outcome.UNKNOWN:
+        if verdict.outcome is not ReadOutcome.UNKNOWN:
             return verdict
         left = {
             slot: replace(a, held=tuple(h for h in a.held if h.epoch < verdict.epoch))

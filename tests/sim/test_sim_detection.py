@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import pytest
 
-from node.cluster.membership import Status
+from node.cluster.membership import PeerStatus
 from node.errors import HoldfastError
 from node.rpc.methods import Method
 from tests.sim.branch import branch
@@ -47,11 +47,11 @@ FAILURES: dict[str, tuple[Change, Change]] = {
     "frozen": (lambda w: w.freeze(GONE), lambda w: w.thaw(GONE)),
     "deaf": (lambda w: cut(w, there=True, back=False), joined),
     "mute": (lambda w: cut(w, there=False, back=True), joined),
-    "silent": (lambda w: cut(w, there=True, back=True), joined),
+    "isolated": (lambda w: cut(w, there=True, back=True), joined),
 }
 
 
-def seen_by(world: SimulatedCluster, number: int) -> Status:
+def seen_by(world: SimulatedCluster, number: int) -> PeerStatus:
     running = world.boxes[number].node
     assert running is not None
     return running.membership.state(world.boxes[GONE].name).status
@@ -76,7 +76,7 @@ async def wait_for_it(world: SimulatedCluster, number: int) -> tuple[float, str]
         try:
             await running.peers.call(name, Method.INFO, b"", deadline=world.now + 30.0)
         except HoldfastError as error:
-            if seen_by(world, number) is Status.DEAD:
+            if seen_by(world, number) is PeerStatus.DEAD:
                 return world.now, f"{type(error).__name__} after {world.now - began:.2f} s"
         await asyncio.sleep(0.01)
 
@@ -163,6 +163,6 @@ def test_an_hour_of_cpu_starvation_declares_no_node_offline() -> None:
             )
         await asyncio.gather(*(starve(world, number) for number in world.boxes))
 
-    verdicts: list[tuple[str, str, Status]] = []
+    verdicts: list[tuple[str, str, PeerStatus]] = []
     simulate(scenario, seed=1)
-    assert [verdict for verdict in verdicts if verdict[2] is Status.DEAD] == []
+    assert [verdict for verdict in verdicts if verdict[2] is PeerStatus.DEAD] == []

@@ -13,9 +13,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from node.app.worker import Worker
-from node.app.worker_process import NoPeers
+from node.app.worker_process import NullPeerServer
 from node.app.workers import messages
-from node.app.workers.heartbeats import NoHeartbeats
+from node.app.workers.heartbeats import NullHeartbeatSender
 from node.errors import HoldfastError, TargetFailed
 from node.rpc.errors import decode_error, encode_error
 from node.runtime.arena import Arena
@@ -184,7 +184,9 @@ class SimWorkerEnvironment:
     def close(self) -> None:
         pass
 
-    async def spawn(self, start: messages.Start, handlers: Mapping[int, Any]) -> SimWorkerHandle:
+    async def spawn(
+        self, start: messages.StartWorker, handlers: Mapping[int, Any]
+    ) -> SimWorkerHandle:
         box = self._box
         proc = SimProcess(f"{box.name}/{start.index}")
         self._world.processes.append(proc)
@@ -193,16 +195,16 @@ class SimWorkerEnvironment:
         proc.after(_FORK_S, lambda: proc.spawn(self._work(proc, start, here), "worker"))
         return SimWorkerHandle(here, proc)
 
-    async def _work(self, proc: SimProcess, start: messages.Start, there: SimChannel) -> None:
+    async def _work(self, proc: SimProcess, start: messages.StartWorker, there: SimChannel) -> None:
         world, box = self._world, self._box
         arena = Arena(start.arena_bytes, owner=start.number)
         shared = [SimSharedDrive(drive, proc, start.number, arena) for drive in self._drives]
         by_path = {drive.path: each for drive, each in zip(box.drives, shared, strict=True)}
         machine = replace(
             world.machine(box, proc),
-            heartbeats=NoHeartbeats(),
+            heartbeats=NullHeartbeatSender(),
             drive=lambda path, _arena, _settings: by_path[path],
-            peer_server=lambda _accept, _beat: NoPeers(),
+            peer_server=lambda _accept, _beat: NullPeerServer(),
             arena=lambda _size: arena,
         )
 

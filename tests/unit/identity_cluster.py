@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from iam.sigv4 import RequestParts, sign_headers
-from node.buckets.documents import Document, DocumentConflict
+from node.buckets.system_documents import Document, DocumentConflict
 from node.errors import HoldfastError, QuorumLost
 from node.guard.guard import Guard
-from node.identity.directory_encryption import DirectoryCipher, Keks
+from node.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys
 from node.identity.key_usage import KeyUsageTracker
 from node.identity.replica import DirectoryReplica, announcement, applied
 from node.identity.service import Identity
@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 ROOT_USER, ROOT_PASSWORD, REGION = "root-user", "root-password", "us-east-1"
 CLUSTER_ID = b"cluster-id-0123"
-KEKS = Keks(own=(b"k" * 32,))  # deriving a real key takes 0.2 s
+KEKS = KeyEncryptionKeys(own=(b"k" * 32,))  # deriving a real key takes 0.2 s
 NOW_S = 1_700_000_000.0
 
 
@@ -103,7 +103,11 @@ class RecordingMetrics:
 
 class Node:
     def __init__(
-        self, world: IdentityCluster, name: str, keks: Keks, password: str = ROOT_PASSWORD
+        self,
+        world: IdentityCluster,
+        name: str,
+        keks: KeyEncryptionKeys,
+        password: str = ROOT_PASSWORD,
     ) -> None:
         self.world, self.name = world, name
         self.seen = RecordingMetrics()
@@ -158,7 +162,9 @@ class Node:
 class IdentityCluster:
     """A cluster of identity services. `offline` nodes are cut off; `unnotified` nodes miss announcements."""
 
-    def __init__(self, nodes: int = 4, keks: Keks = KEKS, clock: Clock | None = None) -> None:
+    def __init__(
+        self, nodes: int = 4, keks: KeyEncryptionKeys = KEKS, clock: Clock | None = None
+    ) -> None:
         self.clock: Clock = clock or LoopClock()
         self.store = MemoryDocumentStore()
         self.drives: dict[str, MemoryCopies] = {}
@@ -170,7 +176,9 @@ class IdentityCluster:
         for name in self.names:
             self.restart(name, keks)
 
-    def restart(self, name: str, keks: Keks = KEKS, password: str = ROOT_PASSWORD) -> Node:
+    def restart(
+        self, name: str, keks: KeyEncryptionKeys = KEKS, password: str = ROOT_PASSWORD
+    ) -> Node:
         self.nodes[name] = Node(self, name, keks, password)
         return self.nodes[name]
 

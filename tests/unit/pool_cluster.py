@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable
 
 from node.cluster.bootstrap import Bootstrap
 from node.cluster.lock_server import LOCKS_RECOVERING
-from node.cluster.membership import PeerState, Status
+from node.cluster.membership import PeerState, PeerStatus
 from node.cluster.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION, PoolManager
 from node.cluster.topology import Topology, build_topology
 from node.config.feature_levels import NEWEST
@@ -85,7 +85,7 @@ class PoolNode:
         names = (LEVEL, LISTED, REVISION, CAPACITY, FREE, LOCKS_RECOVERING)
         return PeerState(
             name=peer,
-            status=Status.UP if lives else Status.DEAD,
+            status=PeerStatus.UP if lives else PeerStatus.DEAD,
             incarnation=1,
             rtt_s=0.0,
             lag_s=0.0,

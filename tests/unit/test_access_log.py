@@ -6,13 +6,19 @@ import asyncio
 import re
 
 from node import limits
-from node.buckets.access_log import TARGET, AccessLog, PartitionDateSource, Target, target_setting
+from node.buckets.access_log import (
+    TARGET,
+    AccessLog,
+    LogDestination,
+    PartitionDateSource,
+    target_setting,
+)
 from node.errors import NoSuchBucket, QuorumLost
 from node.model.buckets import BucketInfo
 from tests.fakes.in_process_cluster import InProcessCluster, NullMetrics, simulate
 from tests.fakes.virtual_time import LoopClock, SeededRng, run_virtual
 
-SETTINGS = {TARGET: target_setting(Target("logs", "photos/"))}
+SETTINGS = {TARGET: target_setting(LogDestination("logs", "photos/"))}
 
 
 class Receiver:
@@ -36,7 +42,7 @@ class Receiver:
         self.objects[f"{bucket}/{key}"] = data
 
     def note(self, text: str, *, on: bool = True, dates: PartitionDateSource | None = None) -> None:
-        target = Target("logs", "photos/", dates)
+        target = LogDestination("logs", "photos/", dates)
         settings = {TARGET: target_setting(target) if on else ""}
         info = BucketInfo(
             name="photos", created_s=0.0, generation=1, owner="root", settings=settings

@@ -11,7 +11,7 @@ import pytest
 from node.observe.alerts import Alerts, RuleEvaluator, load_rules
 from node.observe.metrics import Metrics
 from node.observe.promql import Query
-from node.observe.samples import Window, quantile
+from node.observe.samples import SampleWindow, quantile
 from tests.fakes.footprint import remembered
 from tests.unit.rules import metric_names, read_cases, read_rules
 
@@ -55,7 +55,7 @@ def test_unsupported_promql_is_rejected(text: str) -> None:
     ],
 )
 def test_operators(text: str, expected: float | None) -> None:
-    window = Window()
+    window = SampleWindow()
     window.add(0, 0, {"a": {(): 3.0}})
     assert Query(text).evaluate(window).get(()) == expected
 
@@ -170,7 +170,7 @@ def test_quantile_interpolates_within_its_bucket() -> None:
 
 
 def test_old_samples_are_dropped() -> None:
-    window = Window(["a", "b", "c"])
+    window = SampleWindow(["a", "b", "c"])
     for second in range(0, 20_000, 15):
         window.add(second, second, {"a": {(): second}})
     assert Query("increase(a[15m])").evaluate(window) == {(): pytest.approx(900, abs=300)}

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from node.errors import DeadlineExceeded, Shed
 from node.runtime import arena as arena_module
-from node.runtime.arena import PAGE_BYTES, Arena, Share, Slab
+from node.runtime.arena import PAGE_BYTES, Arena, Slab, SlabQuota
 
 
 def soon(seconds: float = 5.0) -> float:
@@ -126,11 +126,13 @@ async def test_a_cancelled_waiter_leaks_nothing() -> None:
 
 async def test_peers_can_allocate_when_the_client_share_is_exhausted() -> None:
     arena = Arena(16 * PAGE_BYTES)
-    mine = [arena.try_alloc(PAGE_BYTES, Share.CLIENT) for _ in range(10)]
+    mine = [arena.try_alloc(PAGE_BYTES, SlabQuota.CLIENT) for _ in range(10)]
     assert (
-        all(mine) and arena.try_alloc(PAGE_BYTES, Share.CLIENT) is None
+        all(mine) and arena.try_alloc(PAGE_BYTES, SlabQuota.CLIENT) is None
     )  # clients may use ten of sixteen pages
-    waiting = asyncio.ensure_future(arena.alloc(PAGE_BYTES, deadline=soon(), share=Share.CLIENT))
+    waiting = asyncio.ensure_future(
+        arena.alloc(PAGE_BYTES, deadline=soon(), share=SlabQuota.CLIENT)
+    )
     await asyncio.sleep(0)
     theirs = await arena.alloc(6 * PAGE_BYTES, deadline=soon())
     assert not waiting.done()
@@ -146,8 +148,8 @@ async def test_spare_memory_is_limited_and_blocks_no_allocation() -> None:
     arena = Arena(32 * PAGE_BYTES)
     spare = list(iter(lambda: arena.spare(PAGE_BYTES), None))
     assert len(spare) == 8
-    assert arena.try_alloc(20 * PAGE_BYTES, Share.CLIENT), "clients have all of their share"
-    assert arena.try_alloc(4 * PAGE_BYTES, Share.PEER), "and peers something"
+    assert arena.try_alloc(20 * PAGE_BYTES, SlabQuota.CLIENT), "clients have all of their share"
+    assert arena.try_alloc(4 * PAGE_BYTES, SlabQuota.PEER), "and peers something"
     for slab in spare:
         slab.release()
     assert arena.spare(PAGE_BYTES) is None, "too little is free"

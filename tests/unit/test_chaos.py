@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 
 from chaos import injector, scenario
 from chaos.environments import LabEnvironment, LoopbackEnvironment
-from chaos.faults import FAULTS, Fault, Kind
+from chaos.faults import FAULTS, Fault, FaultKind
 from chaos.injector import ACTIONS, FaultInjector, unsupported_faults
 from chaos.lab import LabError
 from chaos.measurements import MEASUREMENTS, measure_operations
@@ -111,10 +111,10 @@ def test_faults_are_reverted_when_another_fails_to_inject(monkeypatch: pytest.Mo
     def refuse(_world: Any, _fault: Fault) -> None:
         raise OSError("no such link")
 
-    acts = {Kind.KILL: (act("kill"), act("start")), Kind.MUTE: (refuse, act("heal"))}
+    acts = {FaultKind.KILL: (act("kill"), act("start")), FaultKind.MUTE: (refuse, act("heal"))}
     monkeypatch.setattr(injector, "ACTIONS", {**ACTIONS, Recorder: acts})
     world: Any = Recorder()
-    faults = [Fault(kind=Kind.KILL, nodes=(2,)), Fault(kind=Kind.MUTE, nodes=(3,))]
+    faults = [Fault(kind=FaultKind.KILL, nodes=(2,)), Fault(kind=FaultKind.MUTE, nodes=(3,))]
     faults_thread = FaultInjector(world, faults)
     faults_thread.start()
     assert world.seen.wait(10)

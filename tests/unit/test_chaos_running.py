@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.faults import Fault, Kind
+from chaos.faults import Fault, FaultKind
 from chaos.injector import FaultInjector
 from chaos.lab import LabError
 from chaos.running_clusters import HOLD_FILE, ComposeCluster, RunningDevCluster
@@ -70,7 +70,10 @@ def test_containers_are_killed_paused_and_restored(docker: Path) -> None:
     world = ComposeCluster()
     world.up()
     assert world.credentials.access_key == "u" and world.s3(3) == ("127.0.0.1", 9020)
-    faults = [Fault(kind=Kind.KILL, nodes=(2,)), Fault(kind=Kind.FREEZE, nodes=(3,), at=0.01)]
+    faults = [
+        Fault(kind=FaultKind.KILL, nodes=(2,)),
+        Fault(kind=FaultKind.FREEZE, nodes=(3,), at=0.01),
+    ]
     injector = FaultInjector(world, faults)
     injector.start()
     while len(injector.done) < 2:

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from node.cli import dev
-from node.cli.dev import Credentials, LocalCluster, Member, choose_credentials, plan_members
+from node.cli.dev import Credentials, LocalCluster, LocalNode, choose_credentials, plan_members
 from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve, parse_reserve
 from node.config.options import BY_NAME
 from node.config.settings import InvalidConfig, load
@@ -45,7 +45,7 @@ async def printed(capsys: pytest.CaptureFixture[str], words: str) -> str:
     return "".join(output)
 
 
-def members_in(directory: Path, nodes: int, **changes: object) -> tuple[Member, ...]:
+def members_in(directory: Path, nodes: int, **changes: object) -> tuple[LocalNode, ...]:
     planned = {
         "nodes": nodes, "drives": 2, "directory": directory, "base_port": free_base_port(nodes),
         "credentials": CREDENTIALS, "parity": None, "durability": None, "environ": {"PATH": "/bin"},

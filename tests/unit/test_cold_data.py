@@ -10,12 +10,12 @@ import pytest
 
 from node.errors import CodedError, NoSuchKey, Unavailable
 from node.limits import MIB
-from node.model import cold
+from node.model import cold_storage as cold
 from node.model.lifecycle_rules import rules_of
 from node.model.objects import ByteRange
 from node.object_jobs import cold_storage, cold_transfer
 from node.objects import cold_reader as cold_reading
-from node.runtime.http import HttpResponse
+from node.runtime.http_client import HttpResponse
 from tests.fakes.in_process_cluster import content, simulate_with
 from tests.unit.test_objects_rebalance import move
 from tests.unit.test_objects_replication import TO_COPY, ReplicatingCluster

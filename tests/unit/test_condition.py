@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bench.prediction import evaluate
-from node.observe.condition import WARMUP_WINDOWS, WINDOW_S, Avoidance, ConditionGroup
+from node.observe.failure_prediction import WARMUP_WINDOWS, WINDOW_S, AvoidanceLevel, ConditionGroup
 from node.observe.metrics import Metrics
 from tests.unit.test_metrics import ManualClock
 
@@ -28,20 +28,20 @@ def settled() -> ConditionGroup:
 def test_uniform_load_penalizes_no_drive() -> None:
     group = settled()
     play(group, 2 * HOUR, load=50)
-    assert {m.step for m in group.members.values()} == {Avoidance.PREFERRED}
+    assert {m.step for m in group.members.values()} == {AvoidanceLevel.PREFERRED}
     assert min(m.score for m in group.members.values()) > 0.9 and group.notices() == []
 
 
 def test_a_slow_drive_is_avoided_step_by_step_and_preferred_again() -> None:
     group = settled()
     play(group, 6, c=6)
-    assert group.members["c"].step is Avoidance.AVOIDED_FOR_READS
+    assert group.members["c"].step is AvoidanceLevel.AVOIDED_FOR_READS
     assert group.notices() == ["c is being avoided: 5 times as slow as usual"]
     play(group, 6, c=20)
-    assert group.members["c"].step is Avoidance.AVOIDED_FOR_WRITES
-    assert {group.members[name].step for name in "abd"} == {Avoidance.PREFERRED}
+    assert group.members["c"].step is AvoidanceLevel.AVOIDED_FOR_WRITES
+    assert {group.members[name].step for name in "abd"} == {AvoidanceLevel.PREFERRED}
     play(group, 8)
-    assert group.members["c"].step is Avoidance.PREFERRED
+    assert group.members["c"].step is AvoidanceLevel.PREFERRED
 
 
 def test_only_sustained_slowness_predicts_failure() -> None:
@@ -62,13 +62,13 @@ def test_errors_accumulate_and_decay() -> None:
         group.failed("d")
     assert group.members["d"].failing and "7 recent errors" in group.notices()[0]
     play(group, 3 * HOUR)
-    assert not group.members["d"].failing and group.members["d"].step is Avoidance.PREFERRED
+    assert not group.members["d"].failing and group.members["d"].step is AvoidanceLevel.PREFERRED
 
 
 def test_going_offline_counts_as_an_error_except_at_startup() -> None:
     group = ConditionGroup()
     group.set_out("a", True)  # being offline at startup is not an error
-    assert group.members["a"].errors == 0 and group.members["a"].step is Avoidance.OUT
+    assert group.members["a"].errors == 0 and group.members["a"].step is AvoidanceLevel.OUT
     group.set_out("a", False)
     group.set_out("a", True)
     assert group.members["a"].errors == 1 and group.members["a"].score == 0
@@ -96,4 +96,4 @@ def test_drive_and_peer_condition_is_exported_and_reported() -> None:
     assert 'holdfast_condition_step{kind="peer",name="node2:9002"} 0.0' in page
     assert any(notice.startswith("/d2 is being avoided") for notice in metrics.notices())
     metrics.guard.peer_state("node2:9002", False, 9.0, 1)
-    assert metrics.condition.peers_from(Avoidance.OUT) == ["node2:9002"]
+    assert metrics.condition.peers_from(AvoidanceLevel.OUT) == ["node2:9002"]

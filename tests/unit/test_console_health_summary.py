@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from node.admin_api import models
-from node.console.health_summary import Level, duration, size, summarize
+from node.console.health_summary import Severity, duration, size, summarize
 from tests.fakes.console_server import drive, healthy, node, one_node_offline
 
 
 def test_healthy_cluster_shows_its_fault_tolerance() -> None:
     summary = summarize(healthy())
-    assert (summary.level, summary.problems) == (Level.GOOD, ())
+    assert (summary.level, summary.problems) == (Severity.GOOD, ())
     assert summary.tolerance == (
         "reads tolerate 2 node failures (8 drives); writes tolerate 1 node failure (7 drives)"
     )
@@ -19,7 +19,7 @@ def test_healthy_cluster_shows_its_fault_tolerance() -> None:
 
 def test_offline_node_hung_drive_and_repair_are_listed() -> None:
     summary = summarize(one_node_offline())
-    assert summary.level is Level.DEGRADED
+    assert summary.level is Severity.DEGRADED
     assert summary.problems == (
         "node4:9002 has been offline for 3 min",
         "node2:9002/data/disk2 is hung",
@@ -36,7 +36,7 @@ def test_read_only_or_unready_cluster_is_bad() -> None:
     )
     facts = healthy().model_copy(update={"write_ready": False, "sets": (lost,)})
     summary = summarize(facts)
-    assert (summary.level, summary.headline) == (Level.BAD, "Read-only: writes are rejected")
+    assert (summary.level, summary.headline) == (Severity.BAD, "Read-only: writes are rejected")
     assert summary.tolerance == "reads tolerate no further failure; writes need 1 more drive"
     waiting = healthy().model_copy(
         update={"ready": False, "write_ready": False, "sets": (), "notices": ("waits for node2",)}
@@ -48,7 +48,7 @@ def test_read_only_or_unready_cluster_is_bad() -> None:
 
 def test_relaxed_durability_is_never_healthy() -> None:
     summary = summarize(healthy().model_copy(update={"durability": "relaxed"}))
-    assert summary.level is Level.DEGRADED and "relaxed" in summary.problems[0]
+    assert summary.level is Severity.DEGRADED and "relaxed" in summary.problems[0]
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ def test_durations_and_sizes_are_human_readable() -> None:
 
 def test_recent_in_doubt_writes_are_not_a_problem() -> None:
     repair = models.Repair(undecided=3, undecided_oldest_s=0.2)
-    assert summarize(healthy().model_copy(update={"repair": repair})).level is Level.GOOD
+    assert summarize(healthy().model_copy(update={"repair": repair})).level is Severity.GOOD
 
 
 def test_hung_drive_is_listed_once() -> None:

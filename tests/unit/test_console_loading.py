@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from node.console.loading import LazyConsole
+from node.console.lazy_loading import LazyConsole
 from tests.fakes.console_server import Console
 
 

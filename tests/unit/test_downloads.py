@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from node.errors import Unavailable
-from node.runtime.downloads import DownloadClient
+from node.runtime.keepalive_http_client import DownloadClient
 from tests.servers.certificates import Certificates
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"

@@ -20,7 +20,7 @@ from node.protocol import record as rec
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
 from node.storage_engine.catalog import catalog as catalogs
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.faults import DriveError
 from tests.fakes.memory_drive import MemoryEngine
@@ -65,23 +65,23 @@ def again(name: str) -> bytes:
     row, value = STORED[name]
     match name:
         case "register" | "register_apart":
-            return rows.encode(row, rows.decode_register(row, value))
+            return row_format.encode(row, row_format.decode_register(row, value))
         case "queue":
-            return rows.encode(row, rows.decode_queue(row, value))
+            return row_format.encode(row, row_format.decode_queue(row, value))
         case "data":
-            return rows.encode(row, rows.decode_data(row, value))
+            return row_format.encode(row, row_format.decode_data(row, value))
         case "staged":
-            return rows.encode(row, rows.decode_staged(row, value))
+            return row_format.encode(row, row_format.decode_staged(row, value))
         case "tally":
-            return rows.encode(row, rows.decode_usage(row, value))
+            return row_format.encode(row, row_format.decode_usage(row, value))
         case "undecided" | "tombstone_since" | "counted":
-            return rows.encode_since(row, rows.decode_since(row, value))
+            return row_format.encode_since(row, row_format.decode_since(row, value))
         case "scrub":
-            return rows.encode(row, rows.decode_scrub(row, value))
+            return row_format.encode(row, row_format.decode_scrub(row, value))
         case "bucket" | "format" | "view":
-            return rows.encode_generation(row, rows.decode_generation(row, value))
+            return row_format.encode_generation(row, row_format.decode_generation(row, value))
         case _:
-            return rows.seal(row, rows.unseal(row, value))
+            return row_format.seal(row, row_format.unseal(row, value))
 
 
 @pytest.mark.parametrize("name", STORED)
@@ -92,20 +92,22 @@ def test_rows_round_trip_and_bit_flips_are_detected(name: str) -> None:
         flipped = bytearray(value)
         flipped[at] ^= 1
         with pytest.raises(DriveError) as found:
-            rows.unseal(row, bytes(flipped))
+            row_format.unseal(row, bytes(flipped))
         assert found.value.fault is DriveFault.CORRUPT
 
 
 def test_decoded_row_values() -> None:
     row, value = STORED["register"]
-    register = rows.decode_register(row, value)
+    register = row_format.decode_register(row, value)
     assert register.highest == NEW and [e.epoch for e in register.entries] == [OLD, NEW]
-    assert rows.embedded(register.entries[0].shard) == b"shard"
+    assert row_format.embedded(register.entries[0].shard) == b"shard"
     assert register.entries[1].record == RECORDS["tombstone"]
-    assert rows.split_in_doubt(STORED["undecided"][0]) == (b"bucket\0key", NEW)
-    assert rows.decode_queue(*STORED["queue"]) == rows.QueueRow(NEW, 1_700_000_000.5, (3, 9))
-    assert rows.decode_data(*STORED["data"]) == rows.DataRow(123456, 2)
-    assert rows.unseal(*STORED["inline_shard"]) == b"a shard of its own row"
+    assert row_format.split_in_doubt(STORED["undecided"][0]) == (b"bucket\0key", NEW)
+    assert row_format.decode_queue(*STORED["queue"]) == row_format.QueueRow(
+        NEW, 1_700_000_000.5, (3, 9)
+    )
+    assert row_format.decode_data(*STORED["data"]) == row_format.DataRow(123456, 2)
+    assert row_format.unseal(*STORED["inline_shard"]) == b"a shard of its own row"
 
 
 def filled() -> MemoryEngine:
@@ -131,8 +133,10 @@ def test_a_catalog_of_format_1_opens_with_everything_in_it() -> None:
 
 def test_a_catalog_of_a_newer_format_is_refused_and_nothing_in_it_changes() -> None:
     engine = filled()
-    engine.write({rows.ROW_FORMAT: rows.encode_generation(rows.ROW_FORMAT, 2)}, {})
-    engine.write({rows.ROW_CLEAN: rows.seal(rows.ROW_CLEAN, b"")}, {})
+    engine.write(
+        {row_format.ROW_FORMAT: row_format.encode_generation(row_format.ROW_FORMAT, 2)}, {}
+    )
+    engine.write({row_format.ROW_CLEAN: row_format.seal(row_format.ROW_CLEAN, b"")}, {})
     before = dict(engine.rows)
     with pytest.raises(DriveError, match="format is not supported"):
         Catalog(engine, DATA, lambda: 0.0)  # type: ignore[arg-type]
@@ -143,13 +147,15 @@ def test_older_catalog_is_migrated_when_opened(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def step(catalog: Catalog) -> None:
-        catalog.put(rows.ROW_FLOOR, rows.seal(rows.ROW_FLOOR, NEW))
+        catalog.put(row_format.ROW_FLOOR, row_format.seal(row_format.ROW_FLOOR, NEW))
 
-    monkeypatch.setattr(rows, "CATALOG_FORMAT", 2)
+    monkeypatch.setattr(row_format, "CATALOG_FORMAT", 2)
     monkeypatch.setitem(catalogs.STEPS, 1, step)
     engine = filled()
     assert Catalog(engine, DATA, lambda: 0.0).floor == NEW  # type: ignore[arg-type]
-    assert rows.decode_generation(rows.ROW_FORMAT, engine.rows[rows.ROW_FORMAT]) == 2
+    assert (
+        row_format.decode_generation(row_format.ROW_FORMAT, engine.rows[row_format.ROW_FORMAT]) == 2
+    )
     monkeypatch.delitem(catalogs.STEPS, 1)  # the migration must not run again
     assert Catalog(engine, DATA, lambda: 0.0).floor == NEW  # type: ignore[arg-type]
 
@@ -164,7 +170,7 @@ def test_older_record_is_migrated_when_read(
 
 def test_every_format_has_a_migration_step() -> None:
     assert set(rec.STEPS) == set(range(1, rec.FORMAT))
-    assert set(catalogs.STEPS) == set(range(1, rows.CATALOG_FORMAT))
+    assert set(catalogs.STEPS) == set(range(1, row_format.CATALOG_FORMAT))
     assert set(formats.STEPS) == set(range(1, VERSION))
 
 
@@ -210,11 +216,11 @@ def test_format_json_migrations_preserve_ids_and_sets() -> None:
 
 
 def test_every_row_type_has_a_golden_sample() -> None:
-    prefixes = {value for name, value in vars(rows).items() if name.isupper() and len(name) > 3
+    prefixes = {value for name, value in vars(row_format).items() if name.isupper() and len(name) > 3
                 if isinstance(value, bytes) and len(value) == 1 and value.isalpha()}  # fmt: skip
     assert prefixes == {row[:1] for name, (row, _) in STORED.items() if name != "inline_shard"}
-    named = {v for k, v in vars(rows).items() if k.startswith("ROW_")}
-    assert named == {row for row, _ in STORED.values() if row[:1] == rows.META}
+    named = {v for k, v in vars(row_format).items() if k.startswith("ROW_")}
+    assert named == {row for row, _ in STORED.values() if row[:1] == row_format.META}
 
 
 def test_the_drive_process_knows_the_versions_of_format_json() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from node.limits import ATTEMPT_LIFE_S, DRIVE_RECALL_S, DRIVE_SUPERSEDED_KEPT
 from node.protocol import drive_ops
 from node.storage_engine.catalog.key_ops import KeyOps
-from node.storage_engine.catalog.superseded import SupersededEpochs
+from node.storage_engine.catalog.superseded_commits import SupersededEpochs
 from node.storage_engine.layout import FreeSpace
 from tests.contract.drive_harness import NO_RESERVE
 from tests.property.test_catalog_oracle import KEYS, SMALL, Drive, drive, epoch, record

@@ -27,7 +27,7 @@ from node.storage_engine.catalog import syncer
 from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.faults import DriveError
 from node.storage_engine.server import HEAD, Server
-from node.storage_engine.shards import files, sweep
+from node.storage_engine.shards import files, orphan_sweep
 from node.storage_engine.store import DriveOptions
 from tests.contract.drive_harness import NO_RESERVE
 from tests.fakes.footprint import remembered
@@ -621,7 +621,7 @@ def test_failed_sweep_does_not_leak_memory(tmp_path: Path, monkeypatch: pytest.M
     def failing(*_: object) -> int:
         raise OSError(errno.EIO, "Input/output error")
 
-    monkeypatch.setattr(sweep, "sweep", failing)
+    monkeypatch.setattr(orphan_sweep, "sweep", failing)
     served = ServerThread(tmp_path, monkeypatch)
     served.ask(drive_ops.Read(KEY))
     for thread in threading.enumerate():

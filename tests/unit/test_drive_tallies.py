@@ -11,7 +11,7 @@ from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol.drive_ops import UsageCounts
 from node.protocol.record import SYSTEM_BUCKET, VERSION_PREFIX
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.faults import DriveError
@@ -59,7 +59,9 @@ class Drive:
     def held(self) -> dict[str, UsageCounts]:
         self.catalog.write_out()
         found = dict.fromkeys(BUCKETS, (0, 0, 0, 0))
-        for row, _ in self.disk.engine.scan(rows.REGISTER, rows.after(rows.REGISTER)):
+        for row, _ in self.disk.engine.scan(
+            row_format.REGISTER, row_format.after(row_format.REGISTER)
+        ):
             register = self.catalog.load(row[1:])
             bucket, key = rec.split_catalog_key(row[1:])
             older = bucket == SYSTEM_BUCKET
@@ -145,14 +147,14 @@ def test_catalog_without_counters_reports_none_until_recounted() -> None:
     drive = Drive()
     drive.put("one", "a", 5)
     drive.catalog.write_out()
-    drive.disk.engine.write({rows.ROW_COUNTED: None, rows.USAGE + b"one": None}, {})
+    drive.disk.engine.write({row_format.ROW_COUNTED: None, row_format.USAGE + b"one": None}, {})
     drive.open()
     assert drive.tallies() == {} and not drive.catalog.tallies.counted_s
     assert drive.recount() == drive_ops.Recounted(True, 1)
     assert drive.tallies()["one"] == UsageCounts(1, 5)
 
 
-@pytest.mark.parametrize("row", [rows.USAGE + b"one", rows.ROW_COUNTED])
+@pytest.mark.parametrize("row", [row_format.USAGE + b"one", row_format.ROW_COUNTED])
 def test_corrupt_counters_are_recounted(row: bytes) -> None:
     drive = Drive()
     drive.put("one", "a", 5)
@@ -174,7 +176,7 @@ def test_repairing_a_corrupt_register_invalidates_the_counters() -> None:
     drive.put("one", "a", 5)
     drive.catalog.write_out()
     name = rec.catalog_key("one", "a")
-    drive.disk.engine.write({rows.REGISTER + name: b"corrupt"}, {})
+    drive.disk.engine.write({row_format.REGISTER + name: b"corrupt"}, {})
     record = drive.record(rec.Kind.OBJECT, 6)
     drive.keys.repair(drive_ops.Repair(name, rec.encode(record), highest=record.epoch))
     assert drive.tallies() == {}

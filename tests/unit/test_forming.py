@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from node.cluster.topology import build_topology
-from node.drives.boot import Kind, replacements
-from node.drives.format import FormatError, State
+from node.drives.format import FormatError, PoolState
+from node.drives.startup_classification import DriveClass, replacements
 from node.errors import ClientError, DriveFailed, HoldfastError
 from tests.unit.bootstrap_cluster import BootstrapCluster, PowerOff
 
@@ -21,7 +21,7 @@ async def test_four_nodes_bootstrap_one_cluster() -> None:
     formats = [world.format(*drive) for drive in DRIVES]
     assert {value.cluster_id for value in formats} == {cluster.cluster_id}
     assert len({value.drive_id for value in formats}) == 16
-    assert all(value.state is State.FORMED for value in formats)
+    assert all(value.state is PoolState.FORMED for value in formats)
     assert [(value.node, value.drive) for value in formats] == DRIVES
     assert (cluster.pool.parity, cluster.durability) == (8, "strict")
 
@@ -77,7 +77,7 @@ async def test_bootstrap_resumes_after_a_power_off_at_every_write(writes: int) -
     after = {drive: world.format(*drive).drive_id for drive in DRIVES}
     assert before.items() <= after.items()
     assert all(world.format(*drive).cluster_id == cluster.cluster_id for drive in DRIVES)
-    assert all(world.format(*drive).state is State.FORMED for drive in DRIVES)
+    assert all(world.format(*drive).state is PoolState.FORMED for drive in DRIVES)
     assert all(cluster.generation_at(*drive) == 0 for drive in DRIVES)
 
 
@@ -112,7 +112,7 @@ async def test_a_hung_drive_does_not_keep_its_node_from_starting() -> None:
     bootstrap, _, _ = world.node("node2:9002")
     await bootstrap.run()
     kinds = [finding.kind for finding in bootstrap.local]
-    assert kinds == [Kind.OURS, Kind.SILENT, Kind.OURS, Kind.OURS]
+    assert kinds == [DriveClass.OURS, DriveClass.SILENT, DriveClass.OURS, DriveClass.OURS]
 
 
 async def test_missing_directory_is_reported_with_a_remedy() -> None:
@@ -167,7 +167,7 @@ async def test_an_empty_drive_that_is_a_mount_gets_a_new_id() -> None:
     fresh = world.format("node2:9002", 1)
     assert fresh.drive_id != old.drive_at("node2:9002", 1)
     assert cluster.generation_at("node2:9002", 1) == 1
-    assert bootstrap.local[1].kind is Kind.OURS
+    assert bootstrap.local[1].kind is DriveClass.OURS
     # The node's other drives record the new id, and peers learn it.
     assert world.format("node2:9002", 0).drive_at("node2:9002", 1) == fresh.drive_id
     other, _, _ = world.node("node1:9002")
@@ -206,9 +206,9 @@ async def test_a_drive_is_accepted_by_name() -> None:
     seen = []
     bootstrap.on_change(lambda _, local: seen.append(local[3].kind))
     finding = await bootstrap.accept(3)
-    assert finding.kind is Kind.OURS
-    assert world.format("node2:9002", 3).state is State.FORMED
-    assert seen == [Kind.EMPTY, Kind.OURS]
+    assert finding.kind is DriveClass.OURS
+    assert world.format("node2:9002", 3).state is PoolState.FORMED
+    assert seen == [DriveClass.EMPTY, DriveClass.OURS]
     assert bootstrap.waiting_for == ()
 
 
@@ -234,7 +234,7 @@ async def test_the_older_drive_of_a_slot_is_refused() -> None:
     world.content["node2:9002", 1] = older
     bootstrap, _, _ = world.node("node2:9002")
     await bootstrap.run()
-    assert bootstrap.local[1].kind is Kind.FOREIGN
+    assert bootstrap.local[1].kind is DriveClass.FOREIGN
     assert "replaced by another drive" in bootstrap.local[1].reason
     assert world.content["node2:9002", 1] == older
 
@@ -247,7 +247,12 @@ async def test_swapped_drives_are_never_written_to() -> None:
     before, writes = dict(world.content), world.writes
     bootstrap, _, _ = world.node("node3:9002")
     await bootstrap.run()
-    assert [f.kind for f in bootstrap.local] == [Kind.FOREIGN, Kind.FOREIGN, Kind.OURS, Kind.OURS]
+    assert [f.kind for f in bootstrap.local] == [
+        DriveClass.FOREIGN,
+        DriveClass.FOREIGN,
+        DriveClass.OURS,
+        DriveClass.OURS,
+    ]
     assert "is drive 2 of node3:9002 but is mounted as drive 1" in bootstrap.local[0].reason
     assert world.content == before
     assert world.writes == writes
@@ -262,7 +267,7 @@ async def test_a_drive_of_another_cluster_is_never_written_to() -> None:
     world.content["node1:9002", 2] = alien
     bootstrap, _, _ = world.node("node1:9002")
     await bootstrap.run()
-    assert bootstrap.local[2].kind is Kind.FOREIGN
+    assert bootstrap.local[2].kind is DriveClass.FOREIGN
     assert "belongs to cluster" in bootstrap.local[2].reason
     assert world.content["node1:9002", 2] == alien
 
@@ -287,10 +292,10 @@ async def test_a_node_with_all_drives_replaced_learns_its_cluster_from_peers() -
     bootstrap, _, _ = world.node("node1:9002")  # the first node must not bootstrap again
     cluster = await bootstrap.run()
     assert cluster.cluster_id == old.cluster_id
-    assert all(finding.kind is Kind.EMPTY for finding in bootstrap.local)
+    assert all(finding.kind is DriveClass.EMPTY for finding in bootstrap.local)
     world.mounts = {f"/data/disk{number}" for number in range(1, 5)}
     await bootstrap.review()
-    assert all(finding.kind is Kind.OURS for finding in bootstrap.local)
+    assert all(finding.kind is DriveClass.OURS for finding in bootstrap.local)
 
 
 @pytest.mark.parametrize(
@@ -371,6 +376,6 @@ async def test_damaged_format_file_marks_the_drive_foreign() -> None:
         world.content["node1:9002", 0] = damaged
         bootstrap, _, _ = world.node("node1:9002")
         await bootstrap.run()
-        assert bootstrap.local[0].kind is Kind.FOREIGN
+        assert bootstrap.local[0].kind is DriveClass.FOREIGN
         assert "format.json" in bootstrap.local[0].reason
         assert world.content["node1:9002", 0] == damaged

@@ -11,7 +11,7 @@ import pytest
 
 from node.errors import TargetDown
 from node.limits import HISTORY_COARSE_S, HISTORY_FINE_S, HISTORY_HOURS, HISTORY_MINUTES
-from node.observe.history import History, HistoryPage, Interval
+from node.observe.history import History, HistoryPage, IntervalStats
 from node.observe.metrics import Metrics
 from node.status.history import history
 
@@ -80,7 +80,7 @@ def page(*steps: tuple[int, int], ahead_s: int = 0) -> HistoryPage:
         BEGAN_S + 100 + ahead_s,
         10,
         tuple(
-            Interval(BEGAN_S + ahead_s + 10 * number, 10.0, count, 0, 0, 0, (count, 0), (0, 0))
+            IntervalStats(BEGAN_S + ahead_s + 10 * number, 10.0, count, 0, 0, 0, (count, 0), (0, 0))
             for number, count in steps
         ),
     )

@@ -11,9 +11,9 @@ import pytest
 from iam.errors import AuthError, SealBroken
 from iam.model import Directory, KeyStatus
 from node import limits
-from node.buckets.documents import Document
+from node.buckets.system_documents import Document
 from node.errors import Unavailable
-from node.identity.directory_encryption import DOCUMENT, DirectoryCipher, Keks
+from node.identity.directory_encryption import DOCUMENT, DirectoryCipher, KeyEncryptionKeys
 from tests.fakes.virtual_time import SeededRng, run_virtual
 from tests.unit.identity_cluster import CLUSTER_ID, KEKS, IdentityCluster
 
@@ -156,7 +156,7 @@ def test_corrupt_or_foreign_copy_is_not_used() -> None:
                 await _name(world, key)
             await node.identity.close()
         world.node(1).drives.data = good
-        stranger = world.restart(world.names[0], Keks(own=(b"z" * 32,)))
+        stranger = world.restart(world.names[0], KeyEncryptionKeys(own=(b"z" * 32,)))
         stranger.identity.start()
         await asyncio.sleep(3)
         assert not stranger.identity.ready

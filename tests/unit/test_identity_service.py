@@ -13,7 +13,7 @@ from iam.model import KeyStatus
 from iam.sigv4 import RequestParts
 from node import limits
 from node.errors import DeadlineExceeded, OutcomeUnknown, QuorumLost, Unavailable
-from node.identity.directory_encryption import DOCUMENT, Keks
+from node.identity.directory_encryption import DOCUMENT, KeyEncryptionKeys
 from node.identity.replica import IdentityUnreadable
 from node.identity.service import Caller
 from tests.fakes.virtual_time import run_virtual
@@ -400,11 +400,11 @@ def test_cluster_secret_rotation_keeps_all_users() -> None:
         key = await world.new_key("ann")
         old_node = world.node(1)
         await _caller(world, key, 1)
-        rotating = world.restart(world.names[1], Keks(own=(NEW, *KEKS.own)))
+        rotating = world.restart(world.names[1], KeyEncryptionKeys(own=(NEW, *KEKS.own)))
         rotating.identity.start()
         await asyncio.sleep(4)
         await rotating.identity.close()
-        only_new = world.restart(world.names[2], Keks(own=(NEW,)))
+        only_new = world.restart(world.names[2], KeyEncryptionKeys(own=(NEW,)))
         only_old = world.restart(world.names[3])
         for node in (old_node, rotating, only_new, only_old):
             parts = world.request(*key)
@@ -422,7 +422,7 @@ def test_refresh_continues_if_rewrapping_fails(
         bound = limits.IDENTITY_DOCUMENT_BYTES
         full = len(world.store.documents[DOCUMENT].data)
         monkeypatch.setattr(limits, "IDENTITY_DOCUMENT_BYTES", full)
-        node = world.restart(world.names[0], Keks(own=(NEW, *KEKS.own)))
+        node = world.restart(world.names[0], KeyEncryptionKeys(own=(NEW, *KEKS.own)))
         node.identity.start()
         await asyncio.sleep(5.0)
         monkeypatch.setattr(limits, "IDENTITY_DOCUMENT_BYTES", bound)
@@ -443,11 +443,11 @@ def test_the_root_password_opens_what_was_written_before_there_was_a_secret() ->
         async def first() -> bytes:
             return KEKS.own[0]
 
-        given = world.restart(world.names[1], Keks(own=(NEW,), first=first))
+        given = world.restart(world.names[1], KeyEncryptionKeys(own=(NEW,), first=first))
         given.identity.start()
         await asyncio.sleep(4)
         await given.identity.close()
-        later = world.restart(world.names[2], Keks(own=(NEW,)))
+        later = world.restart(world.names[2], KeyEncryptionKeys(own=(NEW,)))
         found = await later.identity.authenticate(world.request(*key), deadline=world.by(5))
         assert found.caller.name == "ann"
         # A node that still has the previous secret, and the data key in memory, must not undo the rewrapping.
@@ -463,7 +463,7 @@ def test_the_root_password_opens_what_was_written_before_there_was_a_secret() ->
 def test_wrong_cluster_secret_is_503_with_a_remedy() -> None:
     async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
-        wrong = world.restart(world.names[1], Keks(own=(b"w" * 32,)))
+        wrong = world.restart(world.names[1], KeyEncryptionKeys(own=(b"w" * 32,)))
         with pytest.raises(IdentityUnreadable, match="HOLDFAST_CLUSTER_SECRET"):
             await wrong.identity.authenticate(world.request(*key), deadline=world.by(5))
         with pytest.raises(IdentityUnreadable):
@@ -480,7 +480,7 @@ def test_session_keys_are_the_same_on_every_node_and_differ_by_purpose() -> None
         first, other = world.identity(1), world.identity(2)
         assert first.session_keys("console") == other.session_keys("console")
         assert first.session_keys("console") != first.session_keys("other")
-        rotating = world.restart(world.names[2], Keks(own=(NEW, *KEKS.own))).identity
+        rotating = world.restart(world.names[2], KeyEncryptionKeys(own=(NEW, *KEKS.own))).identity
         assert first.session_keys("console")[0] in rotating.session_keys("console")
 
     run_scenario(scenario)

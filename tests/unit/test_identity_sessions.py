@@ -17,7 +17,7 @@ from iam.sigv4 import RequestParts, sign_headers
 from node import limits
 from node.errors import Unavailable
 from node.identity.callers import Caller
-from node.identity.directory_encryption import Keks
+from node.identity.directory_encryption import KeyEncryptionKeys
 from tests.fakes.virtual_time import run_virtual
 from tests.unit.identity_cluster import KEKS, REGION, ROOT_PASSWORD, ROOT_USER, IdentityCluster
 
@@ -117,9 +117,9 @@ def test_sessions_survive_secret_rotation_while_the_previous_secret_is_set() -> 
     async def scenario(world: IdentityCluster) -> None:
         given = await session_of(world, (ROOT_USER, ROOT_PASSWORD))
         new = b"n" * 32
-        world.restart(world.names[1], Keks(own=(new, *KEKS.own)))
+        world.restart(world.names[1], KeyEncryptionKeys(own=(new, *KEKS.own)))
         assert (await caller_of(world, given, 2)).is_root
-        world.restart(world.names[2], Keks(own=(new,)))
+        world.restart(world.names[2], KeyEncryptionKeys(own=(new,)))
         assert await code_of(caller_of(world, given, 3)) == "InvalidToken"
 
     run_scenario(scenario)

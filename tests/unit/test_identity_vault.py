@@ -7,7 +7,7 @@ import pytest
 from iam import directory as directories
 from iam.errors import CorruptDirectory, SealBroken, WrongSecret
 from iam.model import Directory
-from node.identity.directory_encryption import DirectoryCipher, Keks, derive_keks
+from node.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys, derive_keks
 from tests.fakes.virtual_time import SeededRng
 from tests.unit.identity_cluster import CLUSTER_ID
 
@@ -20,7 +20,9 @@ def _vault(*own: bytes, first: bytes = b"", cluster: bytes = CLUSTER_ID) -> Dire
     async def derive() -> bytes:
         return first
 
-    return DirectoryCipher(Keks(own=own, first=derive if first else None), cluster, SeededRng())
+    return DirectoryCipher(
+        KeyEncryptionKeys(own=own, first=derive if first else None), cluster, SeededRng()
+    )
 
 
 async def test_opens_by_any_of_its_secrets() -> None:

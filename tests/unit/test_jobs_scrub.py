@@ -9,7 +9,7 @@ import pytest
 
 from node.limits import DRIVE_STATE_CHECK_S, MIB, SCRUB_EVERY_S
 from node.protocol import drive_ops
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 from tests.unit.test_objects_faults import corrupt_file, corrupt_inline
 
@@ -78,7 +78,7 @@ def test_unread_corruption_is_found_counted_and_repaired() -> None:
         corrupt_inline(world, world.disk(9), "small1")
         disk = world.disk(14)
         disk.files.pop(next(iter(disk.files)))
-        row = rows.REGISTER + b"bucket\0small2"
+        row = row_format.REGISTER + b"bucket\0small2"
         value = world.disk(6).engine.get(row)
         assert value is not None
         world.disk(6).engine.write({row: value[:-1] + bytes((value[-1] ^ 1,))}, {})

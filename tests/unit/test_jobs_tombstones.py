@@ -12,7 +12,7 @@ from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S, MIB
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import FakeNode, InProcessCluster, content, simulate
 from tests.fakes.memory_drive import Disk
 
@@ -51,9 +51,11 @@ def count_tombstones(disk: Disk) -> int:
     return sum(
         any(
             records.decode(entry.record).kind == records.Kind.TOMBSTONE
-            for entry in rows.decode_register(row, value).entries
+            for entry in row_format.decode_register(row, value).entries
         )
-        for row, value in disk.engine.scan(rows.REGISTER, rows.after(rows.REGISTER))
+        for row, value in disk.engine.scan(
+            row_format.REGISTER, row_format.after(row_format.REGISTER)
+        )
     )
 
 
@@ -66,7 +68,7 @@ def hints(world: InProcessCluster) -> int:
     return sum(
         1
         for disk in world.all_disks()
-        for _ in disk.engine.scan(rows.TOMBSTONE, rows.after(rows.TOMBSTONE))
+        for _ in disk.engine.scan(row_format.TOMBSTONE, row_format.after(row_format.TOMBSTONE))
     )
 
 

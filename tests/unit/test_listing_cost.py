@@ -12,7 +12,7 @@ from node.model.listings import Listing
 from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
 from tests.fakes.memory_drive import Disk, MemoryCursor
 
@@ -57,17 +57,17 @@ def fill(
         record = rec.Record(
             epoch=epoch, base=ep.ZERO, kind=rec.Kind.OBJECT, mtime_ns=7, metadata={"m": metadata}
         )
-        row = rows.REGISTER + rec.catalog_key(bucket, key)
-        entry = rows.EntryRow(epoch, ep.ZERO, rec.encode(record), rows.SHARD_NONE)
-        found[row] = rows.encode(row, rows.RegisterRow(epoch, (entry,)))
+        row = row_format.REGISTER + rec.catalog_key(bucket, key)
+        entry = row_format.EntryRow(epoch, ep.ZERO, rec.encode(record), row_format.SHARD_NONE)
+        found[row] = row_format.encode(row, row_format.RegisterRow(epoch, (entry,)))
     for disk in disks(world):
         disk.engine.write(found, {})
     for disk in in_doubt_on:
         open_writes = (
-            rows.in_doubt_row(row[1:], ep.make(n, bytes(ep.ATTEMPT_BYTES)))
+            row_format.in_doubt_row(row[1:], ep.make(n, bytes(ep.ATTEMPT_BYTES)))
             for n, row in enumerate(found, 1)
         )
-        disk.engine.write({row: rows.encode_since(row, 0.0) for row in open_writes}, {})
+        disk.engine.write({row: row_format.encode_since(row, 0.0) for row in open_writes}, {})
         disk.engine.flush()
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from node.cluster.detector import DetectorRules, FailureDetector, Status
+from node.cluster.failure_detector import DetectorRules, FailureDetector, PeerStatus
 from node.cluster.membership import TICK_S, Membership
 from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
@@ -40,9 +40,9 @@ def beating(
     return detector, now
 
 
-def silence(detector: FailureDetector, since: float) -> dict[Status, float]:
+def silence(detector: FailureDetector, since: float) -> dict[PeerStatus, float]:
     """Returns the seconds without heartbeats after which each status began, sampled every 100 ms."""
-    began: dict[Status, float] = {}
+    began: dict[PeerStatus, float] = {}
     for tick in range(60):
         status = detector.verdict(since + tick * TICK_S)
         began.setdefault(status, round(tick * TICK_S, 3))
@@ -51,15 +51,19 @@ def silence(detector: FailureDetector, since: float) -> dict[Status, float]:
 
 def test_unresponsive_peer_is_suspect_within_two_seconds_and_offline_within_three() -> None:
     detector, last = beating(30.0)
-    assert silence(detector, last) == {Status.UP: 0.0, Status.SUSPECT: 1.5, Status.DEAD: 2.5}
+    assert silence(detector, last) == {
+        PeerStatus.UP: 0.0,
+        PeerStatus.SUSPECT: 1.5,
+        PeerStatus.DEAD: 2.5,
+    }
 
 
 def test_irregular_heartbeats_extend_timeouts_within_their_limits() -> None:
     rng = random.Random(1)
     detector, last = beating(120.0, lambda: rng.choice((0.1, 0.2, 1.6)))
     began = silence(detector, last)
-    assert 1.5 < began[Status.SUSPECT] <= 2.0
-    assert 2.5 < began[Status.DEAD] <= 3.0
+    assert 1.5 < began[PeerStatus.SUSPECT] <= 2.0
+    assert 2.5 < began[PeerStatus.DEAD] <= 3.0
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -72,41 +76,41 @@ def test_overloaded_peer_is_not_declared_offline(seed: int) -> None:
         if now >= next_beat:
             detector.beat(now, rng.uniform(0.0, 0.5), 0.3)
             next_beat = now + 0.5 + min(1.7, rng.expovariate(3.0))
-        assert detector.verdict(now) is not Status.DEAD
+        assert detector.verdict(now) is not PeerStatus.DEAD
 
 
 def test_local_pause_is_not_blamed_on_the_peer() -> None:
     detector, last = beating(10.0)
     back = last + 30.0
     detector.forgive(30.0, back)
-    assert detector.verdict(back) is Status.UP
-    assert detector.verdict(back + 2.6) is Status.DEAD, "missed heartbeats count again"
+    assert detector.verdict(back) is PeerStatus.UP
+    assert detector.verdict(back + 2.6) is PeerStatus.DEAD, "missed heartbeats count again"
 
 
 def test_reported_loop_lag_determines_the_status() -> None:
     detector, now = beating(10.0)
-    for lag_s, status in ((0.4, Status.UP), (1.6, Status.SUSPECT), (3.0, Status.DEAD)):
+    for lag_s, status in ((0.4, PeerStatus.UP), (1.6, PeerStatus.SUSPECT), (3.0, PeerStatus.DEAD)):
         detector.beat(now, lag_s, 0.1)
         assert detector.verdict(now) is status
-    assert detector.beat(now + 0.5, 3.5, 0.1) is Status.DEAD
-    assert detector.beat(now + 1.0, 0.0, 0.1) is Status.UP
+    assert detector.beat(now + 0.5, 3.5, 0.1) is PeerStatus.DEAD
+    assert detector.beat(now + 1.0, 0.0, 0.1) is PeerStatus.UP
 
 
 def test_peer_that_receives_nothing_from_us_is_offline() -> None:
     detector, now = beating(10.0)
     detector.beat(now, 0.0, 2.6)
-    assert detector.verdict(now) is Status.DEAD
+    assert detector.verdict(now) is PeerStatus.DEAD
     detector.beat(now + 1, 0.0, 0.2)
-    assert detector.verdict(now + 1) is Status.UP
+    assert detector.verdict(now + 1) is PeerStatus.UP
 
 
 def test_new_contact_has_a_grace_period() -> None:
     fresh = FailureDetector(RULES, 100.0)
-    assert fresh.beat(100.2, 0.0, 3600.0) is Status.UP
+    assert fresh.beat(100.2, 0.0, 3600.0) is PeerStatus.UP
     thawed, now = beating(10.0)
     thawed.forgive(60.0, now + 60.0)
     thawed.beat(now + 60.1, 0.0, 60.0)
-    assert thawed.verdict(now + 60.1) is Status.UP
+    assert thawed.verdict(now + 60.1) is PeerStatus.UP
 
 
 def test_other_messages_keep_a_peer_online_but_do_not_revive_it() -> None:
@@ -114,11 +118,11 @@ def test_other_messages_keep_a_peer_online_but_do_not_revive_it() -> None:
     for _ in range(10):
         now += 1.0
         detector.life_at = now
-        assert detector.verdict(now) is Status.UP
-    assert detector.verdict(now + 3.0) is Status.DEAD
+        assert detector.verdict(now) is PeerStatus.UP
+    assert detector.verdict(now + 3.0) is PeerStatus.DEAD
     detector.life_at = now + 3.1
-    assert detector.verdict(now + 3.1) is Status.DEAD
-    assert detector.beat(now + 3.2, 0.0, 0.0) is Status.UP
+    assert detector.verdict(now + 3.1) is PeerStatus.DEAD
+    assert detector.beat(now + 3.2, 0.0, 0.0) is PeerStatus.UP
 
 
 def test_suspicion_grows_from_zero_to_one() -> None:
@@ -193,7 +197,7 @@ class Node:
         self.name = name
         self.links = Links()
         self.notes = RecordingObserver()
-        self.changes: list[tuple[str, Status, Status]] = []
+        self.changes: list[tuple[str, PeerStatus, PeerStatus]] = []
         self.membership = Membership(
             me=Identity(node=name, incarnation=incarnation, keys=ClusterKeys(secret, **former)),
             peers=tuple(each for each in NAMES if each != name),
@@ -205,7 +209,7 @@ class Node:
         )
         self.membership.on_change(lambda *change: self.changes.append(change))
 
-    def status(self, peer: str) -> Status:
+    def status(self, peer: str) -> PeerStatus:
         return self.membership.state(peer).status
 
 
@@ -253,9 +257,9 @@ def test_peer_is_online_after_heartbeats_and_unknown_before() -> None:
     assert a.membership.alive() == ()
     talk(clock, 10.0, a, b)
     assert a.membership.alive() == ("n2:9002",)
-    assert a.status("n3:9002") is Status.UNKNOWN
+    assert a.status("n3:9002") is PeerStatus.UNKNOWN
     assert not a.membership.is_dead("n3:9002")
-    assert a.changes == [("n2:9002", Status.UNKNOWN, Status.UP)]
+    assert a.changes == [("n2:9002", PeerStatus.UNKNOWN, PeerStatus.UP)]
     assert a.links.log == ["returned n2:9002"] and a.links.kicks > 10
     assert ("n2:9002", True) in a.notes.peers
     assert a.membership.state("n2:9002").since_s == pytest.approx(9.9, abs=0.3)
@@ -268,15 +272,15 @@ def test_node_is_offline_within_three_seconds_and_online_with_its_first_heartbea
     cut = clock.now_s
     talk(clock, 3.0, a)
     assert a.changes[1:] == [
-        ("n2:9002", Status.UP, Status.SUSPECT),
-        ("n2:9002", Status.SUSPECT, Status.DEAD),
+        ("n2:9002", PeerStatus.UP, PeerStatus.SUSPECT),
+        ("n2:9002", PeerStatus.SUSPECT, PeerStatus.DEAD),
     ]
     assert a.membership.state("n2:9002").since_s <= clock.now_s - cut
     assert a.membership.is_dead("n2:9002") and a.membership.alive() == ()
     assert a.links.log == ["returned n2:9002", "lost n2:9002"]
     again = Node(NAMES[1], clock, incarnation=2)
     beat(again, a)
-    assert a.status("n2:9002") is Status.UP
+    assert a.status("n2:9002") is PeerStatus.UP
     assert a.links.log[-1] == "returned n2:9002"
     assert a.membership.state("n2:9002").incarnation == 2
 
@@ -288,8 +292,8 @@ def test_fast_restart_is_reported_as_offline_then_online() -> None:
     again = Node(NAMES[1], clock, incarnation=2)
     beat(again, a)
     assert a.changes[1:] == [
-        ("n2:9002", Status.UP, Status.DEAD),
-        ("n2:9002", Status.DEAD, Status.UP),
+        ("n2:9002", PeerStatus.UP, PeerStatus.DEAD),
+        ("n2:9002", PeerStatus.DEAD, PeerStatus.UP),
     ]
     with pytest.raises(PeerRefused) as refused:
         beat(b, a)
@@ -320,9 +324,9 @@ def test_blocked_loop_reports_its_lag_and_blames_no_peer() -> None:
     b.membership.tick()
     assert b.membership.is_dead("n1:9002")
     a.membership.tick()
-    assert a.status("n2:9002") is Status.UP
+    assert a.status("n2:9002") is PeerStatus.UP
     talk(clock, 1.0, a, b)
-    assert b.status("n1:9002") is Status.UP and a.status("n2:9002") is Status.UP
+    assert b.status("n1:9002") is PeerStatus.UP and a.status("n2:9002") is PeerStatus.UP
 
 
 def test_one_way_partition_is_offline_on_both_sides() -> None:
@@ -338,7 +342,7 @@ def test_one_way_partition_is_offline_on_both_sides() -> None:
     assert b.membership.is_dead("n1:9002")
     assert a.membership.is_dead("n2:9002")
     talk(clock, 1.5, a, b)
-    assert a.status("n2:9002") is Status.UP and b.status("n1:9002") is Status.UP
+    assert a.status("n2:9002") is PeerStatus.UP and b.status("n1:9002") is PeerStatus.UP
 
 
 def test_traffic_keeps_a_peer_online() -> None:
@@ -348,7 +352,7 @@ def test_traffic_keeps_a_peer_online() -> None:
     for _ in range(10):
         talk(clock, 1.0, a)
         a.links.on_traffic("n2:9002")
-    assert a.status("n2:9002") is Status.UP
+    assert a.status("n2:9002") is PeerStatus.UP
     a.links.on_traffic("unknown:9002")
 
 
@@ -400,7 +404,7 @@ def test_heartbeats_work_during_secret_rotation() -> None:
     a, b = Node(NAMES[0], clock, secret=b"new", previous=b"secret"), Node(NAMES[1], clock)
     a.membership.receive(b.membership.make_heartbeat("n1:9002"))
     b.membership.receive(a.membership.make_heartbeat("n2:9002"))
-    assert (a.status("n2:9002"), b.status("n1:9002")) == (Status.UP, Status.UP)
+    assert (a.status("n2:9002"), b.status("n1:9002")) == (PeerStatus.UP, PeerStatus.UP)
 
 
 def test_previous_secret_is_refused_after_rotation() -> None:

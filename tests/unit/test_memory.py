@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 from node.limits import MIB
-from node.runtime.memory import used_bytes
+from node.runtime.memory_usage import used_bytes
 
 HOLD = "held = b'x' * (60 << 20); print(len(held), flush=True); input()"
 

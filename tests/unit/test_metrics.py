@@ -15,7 +15,7 @@ from locks.ports import LockObserver
 from node.drives.gate import DriveState
 from node.guard.observer import Observer
 from node.limits import METRIC_CHILDREN
-from node.observe.families import Counters
+from node.observe.metric_types import Counters
 from node.observe.metrics import Metrics
 from node.observe.metrics.guard import INSTANT_OUTCOMES
 from node.runtime.ports import Clock

@@ -6,8 +6,8 @@ import pytest
 
 from node.identity.directory_encryption import DOCUMENT
 from node.observe.metrics.locks import LOCK_CLASSES
+from node.quorum.erasure_sets import SYSTEM_BUCKET
 from node.quorum.key_locks import lock_class
-from node.quorum.sets import SYSTEM_BUCKET
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from node import limits
 from node.errors import Unavailable
 from node.migration.job import Task, queue_task, unverified_reason
 from node.migration.source_versions import SourceVersion, with_sort_keys
-from node.runtime.http import HttpResponse
+from node.runtime.http_client import HttpResponse
 from tests.fakes.in_process_cluster import content, simulate_with
 from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster, copied
 

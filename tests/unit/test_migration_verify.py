@@ -10,7 +10,7 @@ from node.limits import MAX_MIGRATION_REPORT_LINES
 from node.migration import job as jobs
 from node.migration.job import Counters, CrossCheckResult, Job, Task, Totals, unverified_reason
 from node.model.objects import Conditions
-from node.runtime.http import HttpResponse
+from node.runtime.http_client import HttpResponse
 from tests.fakes.in_process_cluster import simulate_with
 from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster, copied
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from node.protocol import drive_ops
 from node.quorum.batches import call_slots
-from node.quorum.sets import SetMember
+from node.quorum.erasure_sets import SetMember
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 

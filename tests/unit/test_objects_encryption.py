@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from node.buckets.encryption import DecryptedReading, Encrypter, ObjectKey
+from node.buckets.encryption import DecryptingReader, Encrypter, ObjectKey
 from node.errors import DataCorrupt
 from node.limits import MIB
 from node.model.encryption import SEALS, Encryption, Method
@@ -14,7 +14,7 @@ from node.model.listings import CompletedPart
 from node.model.objects import NewObject
 from node.protocol import record as records
 from node.shards.bodies import BytesBody
-from node.shards.reader import MemoryReading
+from node.shards.reader import InMemoryReader
 from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 from tests.fakes.key_ring import PlainRing
 from tests.fakes.virtual_time import SeededRng
@@ -101,7 +101,7 @@ async def test_altered_ciphertext_fails_the_read() -> None:
     )
 
     async def read(start: int, end: int) -> bytes:
-        reading = DecryptedReading(MemoryReading(record, sealed, start, end), key)
+        reading = DecryptingReader(InMemoryReader(record, sealed, start, end), key)
         return b"".join([bytes(chunk) async for chunk in reading.chunks()])
 
     assert await read(0, len(data)) == data

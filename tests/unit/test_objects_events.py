@@ -15,7 +15,7 @@ from node.app.engine import Engine
 from node.config.options import Secret
 from node.errors import QuorumLost, Unavailable
 from node.model.notifications import NOTIFICATION
-from node.quorum.sets import SYSTEM_BUCKET
+from node.quorum.erasure_sets import SYSTEM_BUCKET
 from tests.fakes.event_cluster import EventCluster
 from tests.fakes.in_process_cluster import InProcessCluster, simulate_with
 
@@ -141,7 +141,7 @@ def test_sequential_writes_on_different_nodes_keep_their_order(
     async def scenario(world: WebhookCluster) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         delivery = world.node(1).engine.delivery
-        monkeypatch.setattr("node.object_jobs.delivery.EVENTS_CONCURRENCY", 1)
+        monkeypatch.setattr("node.object_jobs.event_delivery.EVENTS_CONCURRENCY", 1)
         documents = world.node(1).engine.data_path.documents
         monkeypatch.setattr(documents, "read", slowly(documents.read))
         etags: list[str] = []
@@ -218,7 +218,7 @@ def test_failing_webhook_is_retried_with_backoff() -> None:
 def test_rejected_event_blocks_only_its_key_and_expires(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("node.object_jobs.delivery.EVENTS_KEEP_S", 30.0)
+    monkeypatch.setattr("node.object_jobs.event_delivery.EVENTS_KEEP_S", 30.0)
 
     async def scenario(world: WebhookCluster) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
@@ -273,8 +273,8 @@ def test_outboxes_are_rarely_scanned_without_webhooks() -> None:
 
 
 def test_full_outbox_refuses_writes_and_loses_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENT_BYTES", 1500)
-    monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENTS", 4)
+    monkeypatch.setattr("node.buckets.event_outbox.EVENTS_DOCUMENT_BYTES", 1500)
+    monkeypatch.setattr("node.buckets.event_outbox.EVENTS_DOCUMENTS", 4)
 
     async def scenario(world: WebhookCluster) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})

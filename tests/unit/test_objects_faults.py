@@ -19,13 +19,13 @@ from node.errors import (
 from node.limits import LATE_DRIVE_S, MIB, QUIET_AFTER_S
 from node.model.listings import CompletedPart
 from node.model.objects import NewObject
-from node.observe.condition import Avoidance
+from node.observe.failure_prediction import AvoidanceLevel
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.quorum.messages import ShardWriteHeader
 from node.shards.bodies import BytesBody
 from node.shards.receiver import ShardReceiver
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, content, simulate
 from tests.fakes.memory_drive import Disk
 
@@ -41,15 +41,15 @@ def corrupt_file(disk: Disk, at: int = -5) -> None:
 def corrupt_inline(world: InProcessCluster, disk: Disk, key: str) -> None:
     """Flips a bit of an inline shard and keeps the row's checksum valid."""
     name = b"bucket\0" + key.encode()
-    row = rows.REGISTER + name
-    old = rows.decode_register(row, disk.engine.get(row) or b"")
+    row = row_format.REGISTER + name
+    old = row_format.decode_register(row, disk.engine.get(row) or b"")
     entry = old.entries[-1]
     shard = bytearray(entry.shard)
     shard[-1] ^= 1
-    fresh = rows.RegisterRow(
-        old.highest, (rows.EntryRow(entry.epoch, entry.base, entry.record, bytes(shard)),)
+    fresh = row_format.RegisterRow(
+        old.highest, (row_format.EntryRow(entry.epoch, entry.base, entry.record, bytes(shard)),)
     )
-    disk.engine.write({row: rows.encode(row, fresh)}, {})
+    disk.engine.write({row: row_format.encode(row, fresh)}, {})
     disk.engine.flush()
 
 
@@ -635,7 +635,7 @@ def test_reads_skip_an_avoided_peer() -> None:
         slow = world.names[1]
         for disk in world.disks[slow]:
             disk.delay_s = 1.0
-        world.nodes[world.names[0]].metrics.avoided[slow] = Avoidance.AVOIDED_FOR_READS
+        world.nodes[world.names[0]].metrics.avoided[slow] = AvoidanceLevel.AVOIDED_FOR_READS
         began = world.clock.monotonic()
         assert await world.get("k", at=1) == content(LARGE)
         assert world.clock.monotonic() - began < 0.1
@@ -650,7 +650,7 @@ def test_reads_skip_an_avoided_drive() -> None:
         await world.repair()
         sick = world.names[1]
         world.disks[sick][2].delay_s = 0.2
-        world.nodes[sick].metrics.avoided[f"/{sick}/disk3"] = Avoidance.AVOIDED_FOR_READS
+        world.nodes[sick].metrics.avoided[f"/{sick}/disk3"] = AvoidanceLevel.AVOIDED_FOR_READS
         world.nodes[sick].engine.gauge()  # normally runs twice a second
         await asyncio.sleep(2.0)
         for number in (1, 2):

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from node.limits import MIB
-from node.shards.streams import Frames, ShardStream
+from node.shards.streams import ShardStream, StripeFrames
 from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.virtual_time import run_virtual
 
@@ -83,7 +83,7 @@ async def test_closing_a_waiting_stream_frees_its_buffers() -> None:
     waits, ended = asyncio.Event(), asyncio.Event()
     held = []
 
-    async def frames() -> AsyncGenerator[Frames, None]:
+    async def frames() -> AsyncGenerator[StripeFrames, None]:
         message = memoryview(bytearray(MIB))
         held.append(weakref.ref(message))
         try:
@@ -91,7 +91,7 @@ async def test_closing_a_waiting_stream_frees_its_buffers() -> None:
             async with bound:
                 waits.set()
                 await asyncio.Event().wait()
-            yield Frames(0, [message])
+            yield StripeFrames(0, [message])
         finally:
             asyncio.get_running_loop().call_soon(ended.set)
 

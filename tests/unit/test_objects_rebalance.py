@@ -15,7 +15,7 @@ from node.object_jobs import rebalance
 from node.protocol import record as records
 from node.protocol.record import Kind
 from node.shards.bodies import BytesBody
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 from tests.unit.test_objects_faults import corrupt_inline
 from tests.unit.test_objects_versions import delete, get, put, versioned, versions
@@ -63,8 +63,10 @@ def live_keys(world: InProcessCluster, pool: int) -> set[str]:
             continue
         for slot in erasure_set.slots:
             engine = world.disk_of(slot.drive_id).engine
-            for row, value in engine.scan(rows.REGISTER, rows.after(rows.REGISTER)):
-                entries = rows.decode_register(row, value).entries
+            for row, value in engine.scan(
+                row_format.REGISTER, row_format.after(row_format.REGISTER)
+            ):
+                entries = row_format.decode_register(row, value).entries
                 bucket, key = records.split_catalog_key(row[1:])
                 kinds = [records.decode(entry.record).kind for entry in entries]
                 if bucket == "bucket" and kinds[-1:] == [Kind.OBJECT]:

@@ -13,7 +13,7 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.drive_ops import DriveFault
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 from tests.fakes.memory_drive import Disk
 from tests.unit.test_objects_faults import corrupt_file, corrupt_inline
@@ -40,8 +40,8 @@ def is_rebuilding(world: InProcessCluster) -> bool:
 
 
 def registers(disk: Disk) -> dict[bytes, bytes]:
-    found = disk.engine.scan(rows.REGISTER, rows.after(rows.REGISTER))
-    return {row[1:]: rows.decode_register(row, value).highest for row, value in found}
+    found = disk.engine.scan(row_format.REGISTER, row_format.after(row_format.REGISTER))
+    return {row[1:]: row_format.decode_register(row, value).highest for row, value in found}
 
 
 def test_replaced_drive_is_rebuilt_during_writes() -> None:

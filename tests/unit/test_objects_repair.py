@@ -14,7 +14,7 @@ from node.limits import MIB
 from node.protocol import drive_ops
 from node.repair.key_repair import RepairResult
 from node.repair.redundancy_scan import RedundancyReport
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
@@ -35,7 +35,7 @@ async def background_scan(world: InProcessCluster, number: int = 1) -> Redundanc
 def lose_row(world: InProcessCluster, slot: int, key: bytes) -> None:
     """Deletes a key's row, as on a drive that ignored a sync."""
     disk = world.disk(slot)
-    disk.engine.write({rows.REGISTER + key: None}, {})
+    disk.engine.write({row_format.REGISTER + key: None}, {})
     disk.engine.flush()
 
 

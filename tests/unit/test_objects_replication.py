@@ -21,7 +21,7 @@ from node.model.notifications import RequestOrigin
 from node.model.objects import NewObject
 from node.model.replication import REPLICATION, ResyncScan, status
 from node.protocol.record import Record
-from node.runtime.http import HttpResponse
+from node.runtime.http_client import HttpResponse
 from node.s3.app import create_app
 from node.shards.bodies import BytesBody
 from node.status.replication import replication
@@ -453,8 +453,8 @@ def test_a_holdfast_behind_a_proxy_gets_older_versions_as_well() -> None:
 
 
 def test_resync_finds_versions_that_a_full_outbox_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENT_BYTES", 400)
-    monkeypatch.setattr("node.buckets.outbox.EVENTS_DOCUMENTS", 4)
+    monkeypatch.setattr("node.buckets.event_outbox.EVENTS_DOCUMENT_BYTES", 400)
+    monkeypatch.setattr("node.buckets.event_outbox.EVENTS_DOCUMENTS", 4)
 
     async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
@@ -471,7 +471,7 @@ def test_resync_finds_versions_that_a_full_outbox_refused(monkeypatch: pytest.Mo
 
 
 def test_long_rejected_version_is_marked_failed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.object_jobs.delivery.EVENTS_KEEP_S", 30.0)
+    monkeypatch.setattr("node.object_jobs.event_delivery.EVENTS_KEEP_S", 30.0)
 
     async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")

@@ -16,7 +16,7 @@ from node.model.objects import Subresource
 from node.model.protection import OBJECT_LOCK, Mode, Protection
 from node.protocol import record as records
 from node.protocol.record import Record
-from node.runtime.http import HttpResponse
+from node.runtime.http_client import HttpResponse
 from node.s3.authorization.access import OWNERSHIP
 from node.s3.authorization.acl import ALL_USERS
 from node.s3.bucket_rules import WRITER

@@ -21,7 +21,7 @@ from node.limits import (
     SLOW_ROW_S,
 )
 from node.objects.store import ObjectStore
-from node.s3.admission import Admission, Traffic
+from node.s3.admission import Admission, TrafficClass
 from node.shards import reader as reading
 from tests.fakes.in_process_cluster import InProcessCluster, NullMetrics, content, simulate
 from tests.fakes.virtual_time import LoopClock
@@ -38,7 +38,7 @@ class Downloads:
         self.world = world
         memory_bytes = int(limit_bytes / S3_LANES["download"].share) + 1
         self.admission = Admission(LoopClock(), NullMetrics(), memory_bytes)
-        self.permits = self.admission.queues[Traffic.DOWNLOAD].permits
+        self.permits = self.admission.queues[TrafficClass.DOWNLOAD].permits
         self.moved: dict[int, int] = {}
 
     async def download(self, row_s: float, number: int = 0, *, pause_after: int = 0) -> float:
@@ -47,11 +47,13 @@ class Downloads:
         async def read(objects: ObjectStore, deadline: float) -> float:
             time = asyncio.get_running_loop().time
             began = time()
-            client = await self.admission.enter(Traffic.READ, REQUEST_BYTES, 0)
+            client = await self.admission.enter(TrafficClass.READ, REQUEST_BYTES, 0)
             opened = await objects.get("bucket", "key", deadline=deadline)
             moved = 0
             try:
-                await self.admission.move(client, Traffic.DOWNLOAD, opened.least_bytes, len(DATA))
+                await self.admission.move(
+                    client, TrafficClass.DOWNLOAD, opened.least_bytes, len(DATA)
+                )
                 async for chunk in opened.chunks(client):
                     assert DATA[moved : moved + len(chunk)] == chunk
                     pauses = moved < pause_after <= moved + len(chunk)

@@ -17,7 +17,7 @@ from node.model.versions import ENABLED, VERSIONING
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.shards.bodies import BytesBody
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
 
 SETTLED_S = 2.0  # until every drive has the commit notification
@@ -132,7 +132,7 @@ def test_drives_without_counters_are_ignored_and_recounted() -> None:
         drives = [drive for node in world.up() for drive in node.drives]
         for drive in drives[:8]:  # as a version without usage counters leaves them
             drive.catalog.tallies.doubt()
-            drive.catalog.delete(rows.USAGE + b"bucket")
+            drive.catalog.delete(row_format.USAGE + b"bucket")
         assert await usage(world) == BucketUsage(objects=1, size_bytes=5)
         drives[8].catalog.tallies.doubt()
         with pytest.raises(QuorumLost, match="7 of 16"):

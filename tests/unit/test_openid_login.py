@@ -15,7 +15,7 @@ from node.console.app import create_console
 from node.iam_api.local_client import LocalIamClient
 from node.identity.openid import TokenVerifier
 from node.identity.openid_login import CodeFlow
-from node.runtime.http import HttpClient, fetch
+from node.runtime.http_client import HttpClient, fetch
 from tests.fakes.console_server import Console, FakeSettings
 from tests.fakes.issuer import Issuer
 from tests.fakes.virtual_time import SeededRng

@@ -75,18 +75,21 @@ def test_proof_cannot_be_replayed_in_another_handshake() -> None:
 
 @pytest.mark.parametrize("size", [0, 1, auth.SEALED_BYTES, auth.SEALED_BYTES + 1, 1 << 20])
 def test_sealed_messages_open_in_order(size: int) -> None:
-    sender, receiver = auth.Seal(KEY, auth.TO_CALLEE), auth.Seal(KEY, auth.TO_CALLEE)
+    sender, receiver = (
+        auth.MessageAuthenticator(KEY, auth.TO_CALLEE),
+        auth.MessageAuthenticator(KEY, auth.TO_CALLEE),
+    )
     for number in range(3):
         body = bytes([number]) * size
         assert receiver.open(sender.seal(body)) == body
 
 
 def test_replayed_dropped_modified_truncated_and_reflected_messages_are_refused() -> None:
-    sender = auth.Seal(KEY, auth.TO_CALLEE)
+    sender = auth.MessageAuthenticator(KEY, auth.TO_CALLEE)
     first, second = sender.seal(b"first" * 10), sender.seal(b"second" * 10)
 
-    def receiver(direction: bytes = auth.TO_CALLEE) -> auth.Seal:
-        return auth.Seal(KEY, direction)
+    def receiver(direction: bytes = auth.TO_CALLEE) -> auth.MessageAuthenticator:
+        return auth.MessageAuthenticator(KEY, direction)
 
     after_first = receiver()
     after_first.open(first)
@@ -100,21 +103,21 @@ def test_replayed_dropped_modified_truncated_and_reflected_messages_are_refused(
         (receiver(), first + b"x"),
         (receiver(), b""),
         (receiver(auth.TO_CALLER), first),
-        (auth.Seal(b"another key", auth.TO_CALLEE), first),
+        (auth.MessageAuthenticator(b"another key", auth.TO_CALLEE), first),
     ):
         with pytest.raises(PeerRefused) as refused:
             opener.open(message)
         assert refused.value.reason == BAD_MESSAGE
 
 
-def opening(seal: auth.OpeningSeal, header: bytes = b"h") -> pb.Opening:
+def opening(seal: auth.StreamOpenAuthenticator, header: bytes = b"h") -> pb.Opening:
     made = pb.Opening(session=b"s" * 16, bound_ms=5, request_id="r", header=header)
     seal.seal(made)
     return made
 
 
 def test_openings_come_in_any_order_but_each_once() -> None:
-    sender, receiver = auth.OpeningSeal(KEY), auth.OpeningSeal(KEY)
+    sender, receiver = auth.StreamOpenAuthenticator(KEY), auth.StreamOpenAuthenticator(KEY)
     openings = [opening(sender) for _ in range(10)]
     for each in reversed(openings):
         receiver.check(each)
@@ -128,7 +131,7 @@ def test_openings_come_in_any_order_but_each_once() -> None:
 
 
 def test_replay_window_is_limited() -> None:
-    sender, receiver = auth.OpeningSeal(KEY), auth.OpeningSeal(KEY)
+    sender, receiver = auth.StreamOpenAuthenticator(KEY), auth.StreamOpenAuthenticator(KEY)
     first = opening(sender)
     receiver.check(first)
     for _ in range(3 * auth.OPENINGS_KEPT):

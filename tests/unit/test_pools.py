@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
-from node.drives.boot import check_against
-from node.drives.format import FormatError, State
+from node.drives.format import FormatError, PoolState
+from node.drives.startup_classification import check_against
 from node.errors import ClientError, Unavailable
 from node.status import pools as pool_facts
 from tests.fakes.virtual_time import LoopClock
@@ -51,7 +51,7 @@ async def test_a_pool_joins_and_gets_its_share_when_it_serves(world: PoolCluster
     assert {moving.home("bucket", f"key{n}").pool for n in range(50)} == {0, 1}
     assert all(moving.previous_placement("b", f"k{n}") in (None, moving.sets[0]) for n in range(50))
     assert moving.lock_servers == joined.lock_servers == world.node(1).cluster.pool.nodes
-    assert world.drives.format("node8:9002", 1).state is State.FORMED
+    assert world.drives.format("node8:9002", 1).state is PoolState.FORMED
 
 
 async def test_rebalance_ends_once_and_only_for_its_revision(world: PoolCluster) -> None:

@@ -11,7 +11,7 @@ import structlog
 
 from node.limits import RECENT_BUCKET_CHARACTERS
 from node.observe import log
-from node.observe.recent import LogBuffer, RingBuffer, TracedRequest
+from node.observe.ring_buffers import LogBuffer, RingBuffer, TracedRequest
 from tests.fakes.s3_server import S3TestServer
 
 

@@ -9,8 +9,8 @@ import pytest
 from node.config.options import BY_NAME
 from node.errors import CodedError, QuorumLost, TargetFailed
 from node.remote_s3.client import RemoteBucket
-from node.remote_s3.target_file import TargetFile
-from node.runtime.http import HttpResponse
+from node.remote_s3.credential_reload import CredentialReloader
+from node.runtime.http_client import HttpResponse
 from node.runtime.system import SystemClock
 
 parse = BY_NAME["replication_targets"].parse
@@ -46,7 +46,7 @@ def test_a_wrong_parameter_is_refused_without_being_quoted(query):
 
 
 def test_only_a_valid_file_with_the_same_address_renews_credentials(tmp_path, monkeypatch):
-    monkeypatch.setattr("node.remote_s3.target_file.REMOTE_CREDENTIALS_S", 0.0)
+    monkeypatch.setattr("node.remote_s3.credential_reload.REMOTE_CREDENTIALS_S", 0.0)
     path, warnings = tmp_path / "targets", []
 
     class Log:
@@ -54,7 +54,10 @@ def test_only_a_valid_file_with_the_same_address_renews_credentials(tmp_path, mo
             warnings.append(fields["reason"])
 
     async def scenario():
-        file, remote = TargetFile(str(path), SystemClock(), Log()), parse("a=http://old:s@h")["a"]
+        file, remote = (
+            CredentialReloader(str(path), SystemClock(), Log()),
+            parse("a=http://old:s@h")["a"],
+        )
         for text, expected in (
             ("a=http://new:s@h", "new"),
             ("a=http://half:written-secret", "new"),

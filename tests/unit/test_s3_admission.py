@@ -11,10 +11,10 @@ import pytest
 from node import limits
 from node.errors import Shed
 from node.guard.bulkhead import Bulkhead
-from node.guard.memory import divide
+from node.guard.memory_budget import divide
 from node.guard.policy import S3_LANES
 from node.observe.metrics.requests import S3_CLASSES
-from node.s3.admission import Admission, Permit, Traffic, classify
+from node.s3.admission import Admission, Permit, TrafficClass, classify
 from node.s3.operations.table import OPERATIONS
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
@@ -45,7 +45,7 @@ class Port:
 
     async def request(
         self,
-        traffic: Traffic,
+        traffic: TrafficClass,
         *,
         cost: int = limits.REQUEST_BYTES,
         size: int = 0,
@@ -71,7 +71,7 @@ class Port:
             await client.watch(asyncio.sleep(step / bytes_per_s, step), int)
             moved += step
 
-    def begin(self, count: int, traffic: Traffic, **how: Any) -> list[asyncio.Task[float]]:
+    def begin(self, count: int, traffic: TrafficClass, **how: Any) -> list[asyncio.Task[float]]:
         tasks = [asyncio.ensure_future(self.request(traffic, **how)) for _ in range(count)]
         self.tasks += tasks
         return tasks
@@ -92,7 +92,7 @@ def test_burst_of_large_uploads_is_admitted_or_rejected_immediately() -> None:
 
     async def scenario() -> None:
         port = Port()
-        tasks = port.begin(256, Traffic.UPLOAD, **upload(1 << 30, 4 * MIB))
+        tasks = port.begin(256, TrafficClass.UPLOAD, **upload(1 << 30, 4 * MIB))
         await asyncio.sleep(0.001)
         refused = [task for task in tasks if task.done()]
         assert len(refused) == 256 - limits.UPLOAD_CONCURRENCY == port.seen.refusals["upload"]
@@ -106,8 +106,8 @@ def test_burst_of_large_uploads_is_admitted_or_rejected_immediately() -> None:
 def test_one_upload_near_completion_lets_one_more_queue() -> None:
     async def scenario() -> None:
         port = Port()
-        port.begin(1, Traffic.UPLOAD, **upload(8 * MIB, 2 * MIB))
-        tasks = port.begin(255, Traffic.UPLOAD, **upload(1 << 30, 4 * MIB))
+        port.begin(1, TrafficClass.UPLOAD, **upload(8 * MIB, 2 * MIB))
+        tasks = port.begin(255, TrafficClass.UPLOAD, **upload(1 << 30, 4 * MIB))
         await asyncio.sleep(0.1)
         assert sum(task.done() for task in tasks) == 255 - limits.UPLOAD_CONCURRENCY
         await asyncio.sleep(20.0)
@@ -124,7 +124,7 @@ def test_uploads_that_end_soon_are_waited_for() -> None:
     async def scenario() -> None:
         port = Port()
         tasks = port.begin(
-            2 * limits.UPLOAD_CONCURRENCY, Traffic.UPLOAD, **upload(8 * MIB, 2 * MIB)
+            2 * limits.UPLOAD_CONCURRENCY, TrafficClass.UPLOAD, **upload(8 * MIB, 2 * MIB)
         )
         waited = await asyncio.gather(*tasks)
         assert max(waited) == pytest.approx(4.0, abs=0.1) and not port.seen.refusals
@@ -133,14 +133,14 @@ def test_uploads_that_end_soon_are_waited_for() -> None:
     run_virtual(scenario())
 
 
-@pytest.mark.parametrize("flood", list(Traffic))
-def test_flood_of_one_class_does_not_delay_the_others(flood: Traffic) -> None:
+@pytest.mark.parametrize("flood", list(TrafficClass))
+def test_flood_of_one_class_does_not_delay_the_others(flood: TrafficClass) -> None:
     async def scenario() -> None:
         port = Port()
         port.begin(2000, flood, holds_s=3600.0)
         await asyncio.sleep(1.0)
         assert port.seen.refusals[flood] > 1000
-        for traffic in Traffic:
+        for traffic in TrafficClass:
             if traffic is not flood:
                 assert await port.request(traffic) == 0.0
         await port.end()
@@ -153,7 +153,7 @@ def test_memory_limits_concurrency() -> None:
 
     async def running(memory_bytes: int) -> int:
         port = Port(memory_bytes)
-        port.begin(500, Traffic.DOWNLOAD, cost=ROW_BYTES, holds_s=3600.0)
+        port.begin(500, TrafficClass.DOWNLOAD, cost=ROW_BYTES, holds_s=3600.0)
         await asyncio.sleep(1.0)
         count = port.seen.now["download", "running"]
         assert count * ROW_BYTES <= memory_bytes * S3_LANES["download"].share
@@ -170,7 +170,7 @@ def test_memory_limits_concurrency() -> None:
 def test_one_request_always_fits() -> None:
     async def scenario() -> None:
         port = Port(divide(limits.MIN_MEMORY_BYTES).request_bytes)
-        for traffic in Traffic:
+        for traffic in TrafficClass:
             assert await port.request(traffic, cost=1 << 30) == 0.0
         await port.end()
 
@@ -180,14 +180,14 @@ def test_one_request_always_fits() -> None:
 def test_read_can_move_to_the_download_class() -> None:
     async def scenario() -> None:
         port = Port()
-        client = await port.admission.enter(Traffic.READ, limits.REQUEST_BYTES, 0)
-        await port.admission.move(client, Traffic.DOWNLOAD, MIB, MIB)
+        client = await port.admission.enter(TrafficClass.READ, limits.REQUEST_BYTES, 0)
+        await port.admission.move(client, TrafficClass.DOWNLOAD, MIB, MIB)
         assert port.seen.now == {("read", "running"): 0, ("download", "running"): 1}
-        port.begin(2000, Traffic.DOWNLOAD, holds_s=3600.0)
+        port.begin(2000, TrafficClass.DOWNLOAD, holds_s=3600.0)
         await asyncio.sleep(1.0)
-        other = await port.admission.enter(Traffic.READ, limits.REQUEST_BYTES, 0)
+        other = await port.admission.enter(TrafficClass.READ, limits.REQUEST_BYTES, 0)
         with pytest.raises(Shed):
-            await port.admission.move(other, Traffic.DOWNLOAD, MIB, MIB)
+            await port.admission.move(other, TrafficClass.DOWNLOAD, MIB, MIB)
         assert port.seen.now["read", "running"] == 1, "a rejected move keeps its permit"
         port.admission.leave(other)
         port.admission.leave(client)
@@ -199,9 +199,9 @@ def test_read_can_move_to_the_download_class() -> None:
 def test_slow_client_is_evicted_for_a_queued_request() -> None:
     async def scenario() -> None:
         port = Port()
-        slow = port.begin(limits.UPLOAD_CONCURRENCY, Traffic.UPLOAD, **upload(MIB, 1.0))
+        slow = port.begin(limits.UPLOAD_CONCURRENCY, TrafficClass.UPLOAD, **upload(MIB, 1.0))
         await asyncio.sleep(limits.SLOW_CLIENT_S + 1)
-        assert await port.request(Traffic.UPLOAD, **upload(MIB, MIB)) < 0.1
+        assert await port.request(TrafficClass.UPLOAD, **upload(MIB, MIB)) < 0.1
         assert sum(task.cancelled() for task in slow) == 1
         await port.end()
 
@@ -211,24 +211,24 @@ def test_slow_client_is_evicted_for_a_queued_request() -> None:
 @pytest.mark.parametrize(
     ("name", "size", "traffic"),
     [
-        ("GetObject", 0, Traffic.READ),
-        ("HeadObject", 0, Traffic.READ),
-        ("PutObject", 4096, Traffic.WRITE),
-        ("PutObject", 1 << 30, Traffic.UPLOAD),
-        ("UploadPart", 8 * MIB, Traffic.UPLOAD),
-        ("CopyObject", 0, Traffic.UPLOAD),
-        ("DeleteObjects", 1000, Traffic.WRITE),
-        ("ListObjectsV2", 0, Traffic.LIST),
-        ("ListMultipartUploads", 0, Traffic.LIST),
+        ("GetObject", 0, TrafficClass.READ),
+        ("HeadObject", 0, TrafficClass.READ),
+        ("PutObject", 4096, TrafficClass.WRITE),
+        ("PutObject", 1 << 30, TrafficClass.UPLOAD),
+        ("UploadPart", 8 * MIB, TrafficClass.UPLOAD),
+        ("CopyObject", 0, TrafficClass.UPLOAD),
+        ("DeleteObjects", 1000, TrafficClass.WRITE),
+        ("ListObjectsV2", 0, TrafficClass.LIST),
+        ("ListMultipartUploads", 0, TrafficClass.LIST),
     ],
 )
-def test_classes_of_operations(name: str, size: int, traffic: Traffic) -> None:
+def test_classes_of_operations(name: str, size: int, traffic: TrafficClass) -> None:
     operation = next(each for each in OPERATIONS if each.name == name)
     assert classify(operation, size)[0] is traffic
 
 
 def test_every_class_has_its_lane_and_its_metrics() -> None:
-    assert set(Traffic) == S3_LANES.keys() == set(S3_CLASSES)
+    assert set(TrafficClass) == S3_LANES.keys() == set(S3_CLASSES)
 
 
 def test_permit_released_during_cancellation_is_not_lost() -> None:
@@ -254,10 +254,10 @@ def test_request_waiting_for_lent_memory_is_not_rejected() -> None:
     async def scenario() -> None:
         port = Port()
         room = int(REQUEST_BYTES * S3_LANES["download"].share)
-        client = await port.admission.enter(Traffic.DOWNLOAD, MIB, 1 << 30)
+        client = await port.admission.enter(TrafficClass.DOWNLOAD, MIB, 1 << 30)
         loop = asyncio.get_running_loop()
         assert client.borrow(room - 3 * MIB, lambda: loop.call_later(0.5, client.keep, 0))
-        waited = await asyncio.gather(*port.begin(8, Traffic.DOWNLOAD, cost=ROW_BYTES))
+        waited = await asyncio.gather(*port.begin(8, TrafficClass.DOWNLOAD, cost=ROW_BYTES))
         assert max(waited) == pytest.approx(0.5)
         assert not client.borrow(MIB, lambda: None), "nothing is lent right after it was needed"
         port.admission.leave(client)

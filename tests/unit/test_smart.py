@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from node.observe.condition import ConditionGroup
+from node.observe.failure_prediction import ConditionGroup
 from node.runtime import smart
 
 SMARTCTL = """#!/bin/sh

@@ -9,7 +9,7 @@ import pytest
 from node.errors import TargetFailed
 from node.migration.source_pages import SourcePages
 from node.migration.source_versions import SourceVersion, with_sort_keys
-from node.runtime.http import HttpResponse
+from node.runtime.http_client import HttpResponse
 
 
 class Scripted:

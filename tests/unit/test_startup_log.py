@@ -9,7 +9,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.app.compose import Node
-from node.cluster.membership import Status
+from node.cluster.membership import PeerStatus
 from node.drives.gate import DriveState, LocalDrive
 from node.observe.log import get_logger
 
@@ -34,8 +34,8 @@ def test_unformatted_drives_are_not_logged_before_bootstrap() -> None:
     assert [line["now"] for line in logs] == ["unformatted", "corrupt"]
 
 
-@pytest.mark.parametrize(("new", "level"), [(Status.UP, "info"), (Status.DEAD, "warning")])
-def test_peer_coming_online_is_not_a_warning(new: Status, level: str) -> None:
+@pytest.mark.parametrize(("new", "level"), [(PeerStatus.UP, "info"), (PeerStatus.DEAD, "warning")])
+def test_peer_coming_online_is_not_a_warning(new: PeerStatus, level: str) -> None:
     with capture_logs() as logs:
-        Node.on_member(node(), "n2:9002", Status.UNKNOWN, new)
+        Node.on_member(node(), "n2:9002", PeerStatus.UNKNOWN, new)
     assert [line["log_level"] for line in logs] == [level]

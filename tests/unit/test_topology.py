@@ -7,9 +7,9 @@ import asyncio
 import msgspec
 import pytest
 
-from node.cluster.drive_access import ClusterDriveAccess, Handshake, WriteFormatRequest
+from node.cluster.bootstrap_rpc import ClusterDriveAccess, Handshake, WriteFormatRequest
 from node.cluster.topology import build_topology, compare, fingerprint, topology_hash
-from node.drives.format import Format, State, decode_format, encode_format
+from node.drives.format import Format, PoolState, decode_format, encode_format
 from node.errors import ClientError, DriveFailed, HoldfastError, TargetFailed
 from node.protocol import drive_ops
 from node.rpc.methods import Method
@@ -142,7 +142,7 @@ async def test_cluster_bootstraps_through_the_rpc_handlers() -> None:
     mesh = Mesh(BootstrapCluster())
     clusters = await asyncio.gather(*(bootstrap.run() for bootstrap in mesh.bootstraps.values()))
     assert len({cluster.cluster_id for cluster in clusters}) == 1
-    assert all(decode_format(d).state is State.FORMED for d in mesh.world.content.values())
+    assert all(decode_format(d).state is PoolState.FORMED for d in mesh.world.content.values())
 
 
 async def test_handshake_propagates_replaced_drives() -> None:

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from node.cluster.membership import Status
+from node.cluster.membership import PeerStatus
 from node.cluster.rollback_check import RollbackCheck, WatermarkExchange
 from node.drives.gate import DriveState
 from node.errors import ClientError, DriveFailed, TargetDown
@@ -96,7 +96,7 @@ class Nodes:
 
         def state(peer: str) -> Any:
             return SimpleNamespace(
-                status=Status.UP if self.nodes[peer].on else Status.DEAD,
+                status=PeerStatus.UP if self.nodes[peer].on else PeerStatus.DEAD,
                 incarnation=self.nodes[peer].starts,
             )
 

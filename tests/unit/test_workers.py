@@ -13,13 +13,13 @@ from node.app.workers import messages
 from node.app.workers.channel import Response, SocketChannel
 from node.app.workers.fork_server import ForkServer
 from node.app.workers.lock_owners import first_owner, owner_process
-from node.app.workers.messages import Subject
+from node.app.workers.messages import MessageType
 from node.app.workers.relay import Relay, answer
-from node.app.workers.shared_epochs import SharedEpochCache
+from node.app.workers.shared_epoch_cache import SharedEpochCache
 from node.config import resources, workers
 from node.config.settings import load
 from node.errors import NoSuchBucket, TargetFailed
-from node.guard.memory import divide
+from node.guard.memory_budget import divide
 from node.http.asgi import Message, Receive, Scope, Send
 from node.limits import MIB, MIN_MEMORY_BYTES, WORKER_BYTES
 from node.observe.metrics import Metrics
@@ -123,7 +123,7 @@ async def test_relay_preserves_request_and_response() -> None:
         await send({"type": "http.response.body", "body": shown, "more_body": True})
         await send({"type": "http.response.body", "body": body})
 
-    here, _there = await pair({}, {Subject.RELAY: lambda payload: answer(app, payload)})
+    here, _there = await pair({}, {MessageType.RELAY: lambda payload: answer(app, payload)})
     given = [
         {"type": "http.request", "body": b"a", "more_body": True},
         {"type": "http.request", "body": b"b"},

@@ -11,20 +11,20 @@ from locks.messages import Owner
 from locks.policy import LockPolicy
 from node.app.host import Host
 from node.app.workers.lock_owners import LOCK_SERVICE_OWNERS, first_owner
-from node.buckets.documents import Documents
 from node.buckets.listing import Lister
 from node.buckets.registry import BucketRegistry
+from node.buckets.system_documents import Documents
 from node.cluster.lock_server import LockServer
 from node.cluster.topology import Topology
 from node.limits import LOCK_ATTEMPT_S, LOCK_LATE_S, LOCK_LEASE_S, LOCK_REFRESH_S
-from node.observe.condition import Avoidance
+from node.observe.failure_prediction import AvoidanceLevel
 from node.protocol.epoch import Attempts
 from node.quorum.coordinator import Coordinator
+from node.quorum.erasure_sets import Cluster, LocalState
 from node.quorum.group_commit import GroupCommitter
 from node.quorum.key_locks import KeyLocks
 from node.quorum.local_member import LocalMember
 from node.quorum.lookup import Lookup
-from node.quorum.sets import Cluster, LocalState
 from node.repair.key_repair import KeyRepairer
 from node.repair.relocate import Relocator
 from node.shards.body_writer import BodyWriter
@@ -71,14 +71,18 @@ def build_lock_service(node: Host, topology: Topology, locks: LockServer) -> Loc
 def build_cluster(node: Host, topology: Topology, locks: LockServer) -> Cluster:
     def avoided_drives() -> int:
         step, drives = node.metrics.condition.drive_step, node.gate.local_drives()
-        return sum(1 << d.index for d in drives if step(d.path) >= Avoidance.AVOIDED_FOR_READS)
+        return sum(1 << d.index for d in drives if step(d.path) >= AvoidanceLevel.AVOIDED_FOR_READS)
 
     local = LocalState(
         online_drives=node.gate.online,
         rebuilding_drives=node.gate.rebuilding,
         avoided_drives=avoided_drives,
-        avoided_for_reads=partial(node.metrics.condition.peers_from, Avoidance.AVOIDED_FOR_READS),
-        avoided_for_writes=partial(node.metrics.condition.peers_from, Avoidance.AVOIDED_FOR_WRITES),
+        avoided_for_reads=partial(
+            node.metrics.condition.peers_from, AvoidanceLevel.AVOIDED_FOR_READS
+        ),
+        avoided_for_writes=partial(
+            node.metrics.condition.peers_from, AvoidanceLevel.AVOIDED_FOR_WRITES
+        ),
         worker_revisions=node.worker_revisions,
     )
     member = LocalMember(node.gate, locks, node.epochs)

@@ -16,7 +16,7 @@ from node.cluster.pools import PoolManager
 from node.errors import ClientError
 from node.object_jobs.rebalance import Rebalancer
 from node.observe.log import get_logger
-from node.quorum.sets import SetView
+from node.quorum.erasure_sets import SetView
 from node.repair.completion_check import CompletionCheck
 from node.repair.queue import RepairQueue
 from node.repair.rebuild import DriveRebuilder

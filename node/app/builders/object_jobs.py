@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from node.app.builders.data_path import DataPath
 from node.app.host import Host
-from node.buckets import outbox
+from node.buckets import event_outbox
 from node.buckets.throttle import Throttle
 from node.object_jobs.cold_storage import ColdStorage
-from node.object_jobs.delivery import Delivery
+from node.object_jobs.event_delivery import Delivery
 from node.object_jobs.inventory import InventoryJob
 from node.object_jobs.lifecycle import Lifecycle
 from node.object_jobs.replicator import Replicator
@@ -68,7 +68,7 @@ def build_notifications(node: Host, path: DataPath) -> Delivery:
         path.cluster,
         path.documents,
         path.lister,
-        outbox.EVENTS,
+        event_outbox.EVENTS,
         Webhooks(
             {name: address.value for name, address in node.settings.webhooks.items()},
             node.machine.post,
@@ -86,7 +86,7 @@ def build_replication(
         path.cluster,
         path.documents,
         path.lister,
-        outbox.REPLICATION,
+        event_outbox.REPLICATION,
         replicator,
         node.metrics.replication,
         log,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from node.app.builders.data_path import DataPath
 from node.app.host import Host
-from node.buckets import outbox
+from node.buckets import event_outbox
 from node.buckets.access_log import AccessLog
 from node.buckets.encryption import Encrypter, KeyRing
-from node.buckets.outbox import Outbox
+from node.buckets.event_outbox import Outbox
 from node.buckets.quota import Quotas
 from node.buckets.replication_scans import ReplicationScans
 from node.buckets.usage import UsageReader
@@ -19,10 +19,10 @@ from node.object_jobs.cold_transfer import ColdReads
 from node.objects.batch_delete import BatchDeleter
 from node.objects.batch_delete_versions import VersionBatchDeleter
 from node.objects.commits import ObjectCommitter
+from node.objects.metadata_commits import MetadataCommitter
 from node.objects.multipart import Multipart
 from node.objects.object_lock import ObjectLock
 from node.objects.reader import Reader
-from node.objects.shared_data import SharedDataWriter
 from node.objects.store import ObjectStore, UseCases
 from node.objects.upload_records import UploadRecords
 from node.objects.use_cases.buckets import BucketOperations
@@ -36,10 +36,10 @@ from node.objects.use_cases.replication import ReplicationQueue
 from node.objects.use_cases.writing import Writes
 from node.objects.versions import Versions
 from node.observe.log import get_logger
-from node.quorum.sets import Cluster
+from node.quorum.erasure_sets import Cluster
 from node.remote_s3.client import Endpoints
-from node.remote_s3.target_file import TargetFile
-from node.repair.parts import PartRepairer
+from node.remote_s3.credential_reload import CredentialReloader
+from node.repair.multipart_repair import PartRepairer
 
 
 def build_endpoints(node: Host) -> Endpoints:
@@ -49,7 +49,7 @@ def build_endpoints(node: Host) -> Endpoints:
         node.machine.request,
         node.guard,
         node.clock,
-        TargetFile(file, node.clock, get_logger("holdfast.replication")) if file else None,
+        CredentialReloader(file, node.clock, get_logger("holdfast.replication")) if file else None,
     )
 
 
@@ -74,7 +74,7 @@ def build_object_store(
     cluster, buckets = path.cluster, path.buckets
     encrypter = Encrypter(keys, node.rng)
     part_repairer = PartRepairer(cluster, path.lookup, path.repairer)
-    shared_data = SharedDataWriter(path.lookup, part_repairer)
+    shared_data = MetadataCommitter(path.lookup, part_repairer)
     uploads = UploadRecords(cluster, path.lookup, path.writer, path.lister, path.group_committer)
     multipart = Multipart(
         cluster,
@@ -110,7 +110,9 @@ def build_object_store(
     usages = UsageReader(cluster)
     quotas = Quotas(usages, node.clock)
     events = Outbox(cluster, path.documents, node.rng)
-    queue = ReplicationQueue(cluster, Outbox(cluster, path.documents, node.rng, outbox.REPLICATION))
+    queue = ReplicationQueue(
+        cluster, Outbox(cluster, path.documents, node.rng, event_outbox.REPLICATION)
+    )
     writes = Writes(cluster, path.body_writer, buckets, encrypter, commits, reader, quotas)
     revisions = MetadataUpdates(
         cluster,

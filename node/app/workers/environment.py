@@ -43,7 +43,7 @@ class WorkerEnvironment(Protocol):
         """Raises CannotListen if another program uses the port."""
         ...
 
-    async def spawn(self, start: messages.Start, handlers: Handlers) -> WorkerHandle:
+    async def spawn(self, start: messages.StartWorker, handlers: Handlers) -> WorkerHandle:
         """Starts a worker. Raises ConnectionError for a permanent failure, and another OSError otherwise."""
         ...
 
@@ -59,7 +59,7 @@ class WorkerEnvironment(Protocol):
 class WorkerProcess:
     """Implements `WorkerHandle` for a real process."""
 
-    def __init__(self, start: messages.Start) -> None:
+    def __init__(self, start: messages.StartWorker) -> None:
         self.start = start
         self.channel: SocketChannel | None = None
         self.is_closed = False
@@ -125,7 +125,7 @@ class SystemEnvironment:
         for listener in self._listeners.values():
             listener.close()
 
-    async def spawn(self, start: messages.Start, handlers: Handlers) -> WorkerProcess:
+    async def spawn(self, start: messages.StartWorker, handlers: Handlers) -> WorkerProcess:
         process = WorkerProcess(start)
         self._processes = {each: None for each in self._processes if not each.is_closed}
         ours, theirs = socket.socketpair()

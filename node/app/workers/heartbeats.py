@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from node.runtime.ports import HeartbeatSender
 
 
-class ForwardingHeartbeats:
+class ForwardingHeartbeatSender:
     """Wraps a `HeartbeatSender` and also passes each response to `forward(peer, heartbeat, rtt_s)`."""
 
     def __init__(
@@ -36,7 +36,7 @@ class ForwardingHeartbeats:
         self._sender.stop()
 
 
-class NoHeartbeats:
+class NullHeartbeatSender:
     """The `HeartbeatSender` of a worker, which sends nothing."""
 
     def start(self, *_: object) -> None:

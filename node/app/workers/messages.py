@@ -6,11 +6,11 @@ import enum
 
 import msgspec
 
-from node.observe.recent import TracedRequest
+from node.observe.ring_buffers import TracedRequest
 from node.observe.worker_metrics import MetricsReport
 
 
-class Subject(enum.IntEnum):
+class MessageType(enum.IntEnum):
     """Message types. Both ends run the same version, so the numbers may change."""
 
     # sent by workers
@@ -28,7 +28,7 @@ class Subject(enum.IntEnum):
     STOP = 9
 
 
-class Start(msgspec.Struct, array_like=True, frozen=True):
+class StartWorker(msgspec.Struct, array_like=True, frozen=True):
     """Starts a worker. `number` is never reused in this node; `index` is the worker's position, from 1."""
 
     number: int
@@ -58,7 +58,7 @@ class FormatUpdate(msgspec.Struct, array_like=True, frozen=True):
     left_out: tuple[int, ...]
 
 
-class Report(msgspec.Struct, array_like=True, frozen=True):
+class WorkerReport(msgspec.Struct, array_like=True, frozen=True):
     """A worker's activity since its last report, and the revisions that it uses."""
 
     pid: int
@@ -97,10 +97,10 @@ class RelayedResponse(msgspec.Struct, array_like=True, frozen=True):
 
 
 encode = msgspec.msgpack.Encoder().encode
-decode_start = msgspec.msgpack.Decoder(Start).decode
+decode_start = msgspec.msgpack.Decoder(StartWorker).decode
 decode_state_update = msgspec.msgpack.Decoder(StateUpdate).decode
 decode_format_update = msgspec.msgpack.Decoder(FormatUpdate).decode
-decode_report = msgspec.msgpack.Decoder(Report).decode
+decode_report = msgspec.msgpack.Decoder(WorkerReport).decode
 decode_relayed = msgspec.msgpack.Decoder(RelayedRequest).decode
 decode_response = msgspec.msgpack.Decoder(RelayedResponse).decode
 decode_written = msgspec.msgpack.Decoder(Written).decode

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from node.app.workers.messages import (
+    MessageType,
     RelayedRequest,
     RelayedResponse,
-    Subject,
     decode_relayed,
     decode_response,
     encode,
@@ -74,7 +74,7 @@ class Relay:
         )
         try:
             async with asyncio.timeout(RELAY_TIMEOUT_S):
-                response = decode_response(await self._request(Subject.RELAY, encode(relayed)))
+                response = decode_response(await self._request(MessageType.RELAY, encode(relayed)))
         except (HoldfastError, TimeoutError):
             response = _REFUSED
         await _send_response(response, send)

@@ -22,13 +22,13 @@ from node.app.workers import messages as ipc
 from node.app.workers.channel import MessageChannel, Response
 from node.app.workers.environment import WorkerEnvironment, WorkerHandle
 from node.app.workers.lock_owners import owner_process
-from node.app.workers.messages import Subject
+from node.app.workers.messages import MessageType
 from node.app.workers.relay import answer as answer_relayed
-from node.app.workers.shared_epochs import SharedEpochCache
+from node.app.workers.shared_epoch_cache import SharedEpochCache
 from node.buckets.registry import BucketRegistry
 from node.buckets.throttle import Throttle
-from node.drives.boot import DriveProbe
 from node.drives.format import Format, encode_format
+from node.drives.startup_classification import DriveProbe
 from node.errors import HoldfastError
 from node.identity.replica import VERSION_NAME
 from node.limits import (
@@ -40,9 +40,9 @@ from node.limits import (
 from node.observe.log import get_logger, recent
 from node.observe.worker_metrics import MetricsMerger
 from node.quorum import messages
-from node.quorum.sets import SetMember
+from node.quorum.erasure_sets import SetMember
 from node.rpc.wire.holdfast import peer_pb2 as pb
-from node.runtime.memory import shared_bytes
+from node.runtime.memory_usage import shared_bytes
 from node.runtime.scheduling import aligned_delay
 from node.s3.app import S3App
 from node.status import ports
@@ -85,7 +85,7 @@ class WorkerSlot:
         self.is_early = False  # the worker listens before it is ready
         self.process: WorkerHandle | None = None
         self.last_seen_at = 0.0
-        self.report: ipc.Report | None = None
+        self.report: ipc.WorkerReport | None = None
         # The format, view and placement revisions that the worker uses until its first report.
         self.initial_revisions = (NO_REVISION, NO_REVISION, NO_REVISION)
 
@@ -139,7 +139,7 @@ class Supervisor:
         self._environment.close()
         lines = self._channels()
         for line in lines:
-            line.notify(Subject.STOP)
+            line.notify(MessageType.STOP)
         if lines:
             await asyncio.wait([line.lost for line in lines], timeout=grace_s)
         for slot in self._slots:
@@ -201,9 +201,9 @@ class Supervisor:
             loop = asyncio.get_running_loop()
             loop.call_later(2 * LOCK_ATTEMPT_S, self._unlock, slot.number)
 
-    def _start_message(self, slot: WorkerSlot) -> ipc.Start:
+    def _start_message(self, slot: WorkerSlot) -> ipc.StartWorker:
         engine = self._node.engine
-        return ipc.Start(
+        return ipc.StartWorker(
             number=slot.number,
             index=slot.index,
             incarnation=self._node.incarnation,
@@ -217,11 +217,11 @@ class Supervisor:
         alive = self._node.membership.alive()
         heartbeats = tuple(beat for peer, beat in self._newest.items() if peer in alive)
         line.notify(
-            Subject.STATE,
+            MessageType.STATE,
             ipc.encode(ipc.StateUpdate(heartbeats, self._identity(), (), self._audit_full())),
         )
         if self._format:
-            line.notify(Subject.FORMAT, self._format)
+            line.notify(MessageType.FORMAT, self._format)
 
     def _unlock(self, number: int) -> None:
         """Releases the locks of an exited worker, so that other requests need not wait for the leases to expire."""
@@ -236,7 +236,7 @@ class Supervisor:
         members = [SetMember(node, (), ()) for node in engine.cluster.not_dead()]
         for owner, resources in held.items():
             release = encode_lock(Release(tuple(sorted(resources)), owner))
-            message = messages.Finish(release=release)
+            message = messages.CommitNotification(release=release)
             engine.cluster.finish(members, message, deadline=now + WORKER_TIMEOUT_S)
 
     # ---- messages to workers --------------------------------------------------------------------
@@ -250,7 +250,7 @@ class Supervisor:
         left_out = tuple(each.drive for each in drives if each.is_another)
         self._format = ipc.encode(ipc.FormatUpdate(encode_format(cluster), left_out))
         for line in self._channels():
-            line.notify(Subject.FORMAT, self._format)
+            line.notify(MessageType.FORMAT, self._format)
 
     def _channels(self) -> list[MessageChannel]:
         return [slot.process.line for slot in self._slots if slot.process is not None]
@@ -274,7 +274,7 @@ class Supervisor:
             )
             encoded = ipc.encode(update)
             for line in self._channels():
-                line.notify(Subject.STATE, encoded)
+                line.notify(MessageType.STATE, encoded)
             now = self._clock.monotonic()
             for slot in self._slots:
                 if now - due > _STALL_S:
@@ -286,7 +286,7 @@ class Supervisor:
 
     async def notify_bucket_change(self, notice: bytes, deadline: float) -> bool:
         """Returns whether all workers dropped the cached bucket by the deadline. A worker that is late is killed."""
-        requests = self._request_all(Subject.BUCKET, notice)
+        requests = self._request_all(MessageType.BUCKET, notice)
         for answer, slot in requests.items():
             asyncio.get_running_loop().call_later(
                 _NOTIFY_TIMEOUT_S, self._kill_if_unconfirmed, slot, slot.number, answer
@@ -304,10 +304,10 @@ class Supervisor:
 
     async def notify_identity_change(self, announcement: bytes, deadline: float) -> None:
         """Announces new identities. A worker that misses this learns of them from the next state update."""
-        await self._confirmed_by(self._request_all(Subject.IDENTITY, announcement), deadline)
+        await self._confirmed_by(self._request_all(MessageType.IDENTITY, announcement), deadline)
 
     def _request_all(
-        self, subject: Subject, payload: bytes
+        self, subject: MessageType, payload: bytes
     ) -> dict[asyncio.Future[bytes], WorkerSlot]:
         return {
             slot.process.line.request(subject, payload): slot
@@ -333,14 +333,14 @@ class Supervisor:
         self, slot: WorkerSlot, metric_receiver: MetricsMerger
     ) -> dict[int, Callable[[bytes], Response]]:
         return {
-            Subject.LOCK: self._on_lock,
-            Subject.RELAY: lambda payload: answer_relayed(
+            MessageType.LOCK: self._on_lock,
+            MessageType.RELAY: lambda payload: answer_relayed(
                 self._node.audited(self._node.s3), payload
             ),
-            Subject.REPORT: lambda payload: self._on_report(slot, metric_receiver, payload),
-            Subject.WROTE: self._on_written,
-            Subject.BUCKET: self._on_bucket,
-            Subject.AUDIT: self._on_line,
+            MessageType.REPORT: lambda payload: self._on_report(slot, metric_receiver, payload),
+            MessageType.WROTE: self._on_written,
+            MessageType.BUCKET: self._on_bucket,
+            MessageType.AUDIT: self._on_line,
         }
 
     def _engine(self) -> Engine:

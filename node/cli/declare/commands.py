@@ -29,7 +29,7 @@ from node.errors import ConfigError
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class PlannedChange:
     description: str
     do: Callable[[], object]
 
@@ -81,14 +81,14 @@ def apply(
         typer.echo(f"Dry run: nothing was changed. These {len(steps)} steps would be applied.")
 
 
-def steps_for(wanted: DesiredState, cluster: CurrentState, file: Path) -> Iterator[Step]:
+def steps_for(wanted: DesiredState, cluster: CurrentState, file: Path) -> Iterator[PlannedChange]:
     """Yields the necessary steps in dependency order. Raises ConfigError if a new key has no secret."""
     for name, document in wanted.policies.items():
         existing = cluster.policies.get(name)
         if existing is None or existing["document"] != document:
             body = {"name": name, "document": document}
             action = "update" if existing else "create"
-            yield Step(
+            yield PlannedChange(
                 f"{action} policy {name}", partial(cluster.request, "POST", "/policies", body)
             )
     for name, user in wanted.users.items():
@@ -98,10 +98,12 @@ def steps_for(wanted: DesiredState, cluster: CurrentState, file: Path) -> Iterat
         yield from _steps_for_bucket(name, bucket, cluster, name in names)
 
 
-def _steps_for_user(name: str, user: User, cluster: CurrentState, file: Path) -> Iterator[Step]:
+def _steps_for_user(
+    name: str, user: User, cluster: CurrentState, file: Path
+) -> Iterator[PlannedChange]:
     existing, path = cluster.users.get(name), f"/users/{_quote_segment(name)}"
     if existing is None:
-        yield Step(
+        yield PlannedChange(
             f"create user {name}", partial(cluster.request, "POST", "/users", {"name": name})
         )
     keys = cluster.keys_of(name) if existing else {}
@@ -115,12 +117,12 @@ def _steps_for_user(name: str, user: User, cluster: CurrentState, file: Path) ->
                     "secrets with `holdfast config export --with-keys`"
                 )
             body = {"access_key": key.id, "secret_key": secret}
-            yield Step(
+            yield PlannedChange(
                 f"create access key {key.id} of {name}",
                 partial(cluster.request, "POST", f"{path}/keys", body),
             )
         if keys.get(key.id, True) is not key.enabled:
-            yield Step(
+            yield PlannedChange(
                 f"{'enable' if key.enabled else 'disable'} access key {key.id} of {name}",
                 partial(
                     cluster.request,
@@ -132,17 +134,17 @@ def _steps_for_user(name: str, user: User, cluster: CurrentState, file: Path) ->
     has = set((existing or {}).get("policies") or ())
     for policy in user.policies or ():
         if policy not in has:
-            yield Step(
+            yield PlannedChange(
                 f"attach policy {policy} to {name}",
                 partial(cluster.request, "PUT", f"{path}/policies/{_quote_segment(policy)}"),
             )
     for policy in sorted(has - set(user.policies)) if user.policies is not None else ():
-        yield Step(
+        yield PlannedChange(
             f"detach policy {policy} from {name}",
             partial(cluster.request, "DELETE", f"{path}/policies/{_quote_segment(policy)}"),
         )
     if (existing or {"enabled": True})["enabled"] is not user.enabled:
-        yield Step(
+        yield PlannedChange(
             f"{'enable' if user.enabled else 'disable'} user {name}",
             partial(cluster.request, "PATCH", path, {"enabled": user.enabled}),
         )
@@ -150,12 +152,12 @@ def _steps_for_user(name: str, user: User, cluster: CurrentState, file: Path) ->
 
 def _steps_for_bucket(
     name: str, bucket: Bucket, cluster: CurrentState, exists: bool
-) -> Iterator[Step]:
+) -> Iterator[PlannedChange]:
     if not exists:
-        yield Step(f"create bucket {name}", partial(cluster.buckets.create, name))
+        yield PlannedChange(f"create bucket {name}", partial(cluster.buckets.create, name))
     for setting, table in bucket.settings.items():
         if not equivalent(table, cluster.buckets.get(name, setting) if exists else {}):
-            yield Step(
+            yield PlannedChange(
                 f"{'set' if table else 'remove'} {setting} of bucket {name}",
                 partial(cluster.buckets.put, name, setting, table),
             )
@@ -165,7 +167,7 @@ def _steps_for_bucket(
     after = (before[0] if size is None else size, before[1] if objects is None else objects)
     if after != before:
         body = {"size_bytes": after[0], "objects": after[1]}
-        yield Step(
+        yield PlannedChange(
             f"set quota of bucket {name}",
             partial(cluster.request, "PUT", f"/buckets/{_quote_segment(name)}/quota", body),
         )

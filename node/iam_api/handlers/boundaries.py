@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from iam import policies
 from iam.model import Directory, Group, Role, User
-from node.iam_api.handlers.inline import holder
+from node.iam_api.handlers.inline_policies import holder
 from node.iam_api.handlers.policies import by_arn
 from node.iam_api.types import Call
 

@@ -11,7 +11,7 @@ from iam.errors import NoSuchPolicy
 from iam.model import Directory, Group, Holder, Policy, PolicyVersion
 from node.iam_api import responses
 from node.iam_api.errors import Refused
-from node.iam_api.handlers.inline import holder, holder_name
+from node.iam_api.handlers.inline_policies import holder, holder_name
 from node.iam_api.responses import Element
 from node.iam_api.types import Call
 

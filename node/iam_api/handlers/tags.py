@@ -6,7 +6,7 @@ from iam import directory as ops
 from iam import policies
 from iam.model import Directory, Group, Policy, Role, User
 from node.iam_api import responses
-from node.iam_api.handlers.inline import holder
+from node.iam_api.handlers.inline_policies import holder
 from node.iam_api.handlers.policies import by_arn
 from node.iam_api.responses import Element
 from node.iam_api.types import Call

@@ -8,7 +8,7 @@ from iam.model import Directory, PrincipalKind, User
 from node.iam_api import responses
 from node.iam_api.errors import Refused
 from node.iam_api.handlers.boundaries import requested_boundary
-from node.iam_api.responses import Element, Entries
+from node.iam_api.responses import Element, MapEntries
 from node.iam_api.types import Call, Handler
 
 
@@ -91,7 +91,7 @@ async def delete(call: Call) -> None:
 async def summary(call: Call) -> Element:
     found = call.identities
     return {
-        "SummaryMap": Entries(
+        "SummaryMap": MapEntries(
             Users=len(found.users),
             UsersQuota=ops.MAX_USERS,
             Groups=len(found.groups),

@@ -18,7 +18,7 @@ from node.errors import CodedError, DataCorrupt, HoldfastError, Unavailable, Vau
 from node.limits import KIB, MAX_TRANSIT_REDIRECTS, TRANSIT_BACKOFF_S
 from node.model.encryption import VAULT_PREFIX
 from node.observe.metrics.identity import VaultMetrics
-from node.runtime.http import HttpResponse
+from node.runtime.http_client import HttpResponse
 from node.runtime.ports import Clock, Cpu
 
 TRANSIT_TIMEOUT_S = 3.0
@@ -59,7 +59,7 @@ class _Key(msgspec.Struct):
     ciphertext: str = ""
 
 
-class _Names(msgspec.Struct):
+class _KeyNames(msgspec.Struct):
     keys: tuple[str, ...]
 
 
@@ -136,7 +136,7 @@ class TransitClient:
         response = await self._send("GET", f"{self._engine}/keys?list=true")
         if response.status == 404 and not response.reason:  # Vault's form of an empty list
             return ()
-        return response.result(_Names).keys
+        return response.result(_KeyNames).keys
 
     async def _use_key(self, operation: str, name: str, body: dict[str, str]) -> _Key:
         if not _NAME.fullmatch(name):

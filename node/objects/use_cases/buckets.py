@@ -14,7 +14,7 @@ from node.errors import HoldfastError, NoSuchBucket
 from node.model.buckets import BucketInfo
 from node.model.encryption import DEFAULT_ENCRYPTION
 from node.objects.upload_records import UploadRecords
-from node.quorum.sets import SYSTEM_BUCKET, Cluster
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
 
 
 @dataclass(frozen=True, slots=True)

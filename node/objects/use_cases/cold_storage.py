@@ -17,16 +17,16 @@ from node.errors import (
     Undecided,
 )
 from node.limits import SYNC_BUDGET_S
-from node.model import cold
+from node.model import cold_storage
 from node.model.objects import ObjectReader
 from node.objects.reader import Reader
 from node.objects.use_cases.metadata import MetadataUpdates
 from node.objects.versions import PlacedKey, Versions
 from node.protocol import record as records
 from node.protocol.record import Part, Record
+from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.lookup import LookupResult
-from node.quorum.sets import Cluster, SetView
-from node.shards.bodies import ReadingBody
+from node.shards.bodies import CopySourceBody
 from node.shards.body_writer import BodyWriter, StoredBody
 
 
@@ -79,18 +79,22 @@ class ColdStorageOperations:
         """Requests a local copy until `until_s` and returns whether it exists. Raises CodedError for local data."""
         found = await self._find(bucket, key, version, deadline)
         assert found.record is not None
-        if cold.location_of(found.record) is None:
+        if cold_storage.location_of(found.record) is None:
             raise CodedError(
                 "InvalidObjectState",
                 "Restore is not allowed for the object's current storage class",
             )
         record = await self.rewrite_record(
-            bucket, key, version, lambda now: cold.with_restore(now, until_s), deadline=deadline
+            bucket,
+            key,
+            version,
+            lambda now: cold_storage.with_restore(now, until_s),
+            deadline=deadline,
         )
         # If this node fails, node.object_jobs.cold_storage finishes the restore.
-        if cold.is_remote_only(record):
+        if cold_storage.is_remote_only(record):
             self.cluster.spawn(self._restore_in_background(bucket, key, version))
-        return not cold.is_remote_only(record)
+        return not cold_storage.is_remote_only(record)
 
     async def _restore_in_background(self, bucket: str, key: str, version: str) -> None:
         with suppress(HoldfastError):
@@ -103,8 +107,8 @@ class ColdStorageOperations:
         found = await self._find(bucket, key, version, deadline)
         assert found.record is not None
         remote = found.record
-        location, until_s = cold.location_of(remote), cold.restore_expiry(remote)
-        if location is None or until_s is None or not cold.is_remote_only(remote):
+        location, until_s = cold_storage.location_of(remote), cold_storage.restore_expiry(remote)
+        if location is None or until_s is None or not cold_storage.is_remote_only(remote):
             raise PreconditionFailed()
         view = self.cluster.view(bucket, key)
         geometry = view.geometry_for(bucket)
@@ -124,7 +128,7 @@ class ColdStorageOperations:
                     view,
                     geometry,
                     rotation,
-                    ReadingBody(reading),
+                    CopySourceBody(reading),
                     number=part.number,
                     may_inline=False,
                     budget_s=SYNC_BUDGET_S,
@@ -137,13 +141,17 @@ class ColdStorageOperations:
             raise
 
         def here(now: Record) -> Record:
-            until_s = cold.restore_expiry(now)
-            if until_s is None or not cold.is_remote_only(now) or cold.location_of(now) != location:
+            until_s = cold_storage.restore_expiry(now)
+            if (
+                until_s is None
+                or not cold_storage.is_remote_only(now)
+                or cold_storage.location_of(now) != location
+            ):
                 raise PreconditionFailed()
             here = records.replace(
                 now, parts=tuple(parts), k=geometry.k, n=geometry.n, rotation=rotation
             )
-            return cold.with_restore(here, until_s)
+            return cold_storage.with_restore(here, until_s)
 
         slots = [one.staged for one in stored if one.staged is not None]
         try:

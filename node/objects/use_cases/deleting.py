@@ -15,16 +15,16 @@ from node.model.protection import OBJECT_LOCK
 from node.model.replication import LOCAL_ONLY
 from node.model.versions import NULL, VERSIONING
 from node.objects.batch_delete import BatchDeleter
-from node.objects.batch_entry import BatchEntry
+from node.objects.batch_delete_entry import BatchEntry
 from node.objects.commits import ObjectCommitter
 from node.objects.object_lock import ObjectLock
 from node.objects.versions import PlacedKey, Versions
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
-from node.quorum.sets import Cluster
+from node.quorum.erasure_sets import Cluster
 
 
-class Expiry(Protocol):
+class ExpiringVersion(Protocol):
     """A version that a lifecycle rule expires. See `Deletes.expire`."""
 
     @property
@@ -153,12 +153,12 @@ class Deletes:
         return await self.removals.all(info, [removal(one) for one in deletions], deadline=deadline)
 
     async def expire_all(
-        self, bucket: str, expiries: Sequence[Expiry], *, deadline: float
+        self, bucket: str, expiries: Sequence[ExpiringVersion], *, deadline: float
     ) -> list[HoldfastError | None]:
         """Expires each version. Returns None or the error for each."""
         info = await self.buckets.get(bucket, deadline=deadline)
 
-        def removal(one: Expiry) -> BatchEntry:
+        def removal(one: ExpiringVersion) -> BatchEntry:
             def check(existing: Record | None, current: bool) -> None:
                 if existing is None or not one.still(existing, current):
                     raise PreconditionFailed()

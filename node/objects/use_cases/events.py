@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
-from node.buckets.outbox import Outbox
+from node.buckets.event_outbox import Outbox
 from node.buckets.registry import BucketRegistry
 from node.buckets.replication_scans import ReplicationScans
 from node.errors import HoldfastError, NoSuchBucket, NoSuchVersion
@@ -19,13 +19,13 @@ from node.objects.use_cases.metadata import MetadataUpdates
 from node.objects.use_cases.replication import ReplicationQueue
 from node.objects.versions import PlacedKey, Versions
 from node.protocol.record import Record
+from node.quorum.erasure_sets import Cluster
 from node.quorum.lookup import LookupResult
-from node.quorum.sets import Cluster
 
 
 @dataclass(frozen=True, slots=True)
 class EventQueue:
-    """Adds events and versions to the outboxes. node.object_jobs.delivery sends them."""
+    """Adds events and versions to the outboxes. node.object_jobs.event_delivery sends them."""
 
     cluster: Cluster
     buckets: BucketRegistry

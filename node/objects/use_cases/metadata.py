@@ -9,22 +9,22 @@ from node.buckets.registry import BucketRegistry, write_renewed
 from node.errors import LockContended
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
-from node.model.cold import with_original_parts
+from node.model.cold_storage import with_original_parts
 from node.model.conditions import ConcurrentWrite, unchanged
 from node.model.objects import Subresource
 from node.model.protection import Protection
 from node.model.replication_changes import differences, mark_changed
 from node.model.versions import public_id
+from node.objects.metadata_commits import MetadataCommitter, Shards
 from node.objects.object_lock import ObjectLock
 from node.objects.reader import Reader
-from node.objects.shared_data import Shards, SharedDataWriter
 from node.objects.use_cases.replication import ReplicationQueue
 from node.objects.versions import PlacedKey, Versions, split_noncurrent_name
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.quorum.coordinator import Coordinator
+from node.quorum.erasure_sets import Cluster
 from node.quorum.lookup import LookupResult
-from node.quorum.sets import Cluster
 from node.repair.relocate import Relocator
 
 
@@ -33,7 +33,7 @@ class MetadataUpdates:
     cluster: Cluster
     writer: Coordinator
     buckets: BucketRegistry
-    shared_data: SharedDataWriter
+    shared_data: MetadataCommitter
     relocator: Relocator
     versions: Versions
     object_lock: ObjectLock

@@ -18,8 +18,8 @@ from node.objects.reader import Reader, resolve_range
 from node.objects.upload_records import UploadRecords
 from node.protocol import epoch as ep
 from node.protocol.record import Record
-from node.quorum.sets import SetView
-from node.shards.bodies import ReadingBody
+from node.quorum.erasure_sets import SetView
+from node.shards.bodies import CopySourceBody
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +89,7 @@ class Uploads:
                 key,
                 upload_id,
                 number,
-                ReadingBody(reading),
+                CopySourceBody(reading),
                 customer_key=customer_key,
                 deadline=deadline,
             )

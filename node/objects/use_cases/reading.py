@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from node.model.cold import with_original_parts
+from node.model.cold_storage import with_original_parts
 from node.model.conditions import check_read
 from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, ObjectReader
 from node.model.versions import is_version
 from node.objects.reader import Reader, resolve_range
 from node.objects.versions import PlacedKey, Versions
 from node.protocol.record import Record
+from node.quorum.erasure_sets import Cluster
 from node.quorum.lookup import Lookup
-from node.quorum.sets import Cluster
 
 
 @dataclass(frozen=True, slots=True)

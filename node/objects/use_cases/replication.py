@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from node.buckets.outbox import Outbox
+from node.buckets.event_outbox import Outbox
 from node.errors import Unavailable
 from node.model.notifications import Event
 from node.model.replication import LATE, State, states
 from node.model.replication_changes import changes_of
 from node.model.versions import age_of, public_id
 from node.protocol.record import Record
-from node.quorum.sets import Cluster
+from node.quorum.erasure_sets import Cluster
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,7 @@ from node.errors import (
 from node.limits import MAX_PUT_BYTES
 from node.model.buckets import BucketInfo
 from node.model.checksums import ALGORITHMS, DEFAULT
-from node.model.cold import own_headers
+from node.model.cold_storage import own_headers
 from node.model.conditions import check_source, write_condition
 from node.model.encryption import DEFAULT_ENCRYPTION, SEALS, Encryption
 from node.model.objects import NO_CONDITIONS, Body, Conditions, NewObject
@@ -28,8 +28,8 @@ from node.objects.commits import ObjectCommitter
 from node.objects.reader import Reader
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
-from node.quorum.sets import Cluster
-from node.shards.bodies import BytesBody, ReadingBody
+from node.quorum.erasure_sets import Cluster
+from node.shards.bodies import BytesBody, CopySourceBody
 from node.shards.body_writer import BodyWriter
 
 PLAIN_TEXT = NewObject(headers={"content-type": "text/plain"})
@@ -106,7 +106,7 @@ class Writes:
         )
         try:
             object_key = await self.encrypter.new_key(info, encryption, provisional=True)
-            body = ReadingBody(reading)
+            body = CopySourceBody(reading)
             requested = new.checksum_algorithm
             for algorithm in (requested,) if requested else tuple(source.checksums) or ("",):
                 body.want(self._supported_checksum(algorithm))

@@ -14,7 +14,7 @@ from typing import Any
 
 from prometheus_client import CollectorRegistry, generate_latest
 
-from node.observe.families import Family
+from node.observe.metric_types import Family
 from node.observe.metrics.buckets import BucketMetrics, DeliveryMetrics
 from node.observe.metrics.drives import DriveMetrics
 from node.observe.metrics.failures import CascadeMetrics, ConditionMetrics

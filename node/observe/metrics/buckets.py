@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.families import (
+from node.observe.metric_types import (
     Counters,
     Gauges,
 )

@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterable
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.cascade import PATTERNS, Correlator, Event
-from node.observe.condition import Avoidance, ConditionGroup, MemberCondition
-from node.observe.families import (
-    Computed,
+from node.observe.cascading_failures import PATTERNS, Correlator, FailureEvent
+from node.observe.failure_prediction import AvoidanceLevel, ConditionGroup, MemberCondition
+from node.observe.metric_types import (
+    ComputedGauge,
     Counters,
 )
 from node.runtime.ports import Clock
@@ -26,9 +26,9 @@ class CascadeMetrics:
             known=[pattern.name for pattern in PATTERNS],
         )  # fmt: skip
         text = "1 while a cascading failure is in progress."
-        Computed(r, "holdfast_cascade_active", text, ["pattern"], self._active_values)
+        ComputedGauge(r, "holdfast_cascade_active", text, ["pattern"], self._active_values)
 
-    def note(self, event: Event) -> None:
+    def note(self, event: FailureEvent) -> None:
         if self._clock is not None:
             for pattern in self._correlator.note(event, self._clock.monotonic()):
                 self._count.cell(pattern).value += 1.0
@@ -55,14 +55,14 @@ class ConditionMetrics:
             r, "failing", "1 if latencies or errors predict a failure.", lambda m: m.failing
         )
 
-    def peers_from(self, step: Avoidance) -> list[str]:
+    def peers_from(self, step: AvoidanceLevel) -> list[str]:
         """Returns the peers whose condition is `step` or worse."""
         return [name for name, peer in self.peers.members.items() if peer.step >= step]
 
-    def drive_step(self, drive: str) -> Avoidance:
+    def drive_step(self, drive: str) -> AvoidanceLevel:
         """Returns the condition of the local drive with the path `drive`."""
         member = self.drives.members.get(drive)
-        return Avoidance.PREFERRED if member is None else member.step
+        return AvoidanceLevel.PREFERRED if member is None else member.step
 
     def _export(
         self, r: CollectorRegistry, name: str, text: str, read: Callable[[MemberCondition], float]
@@ -72,4 +72,4 @@ class ConditionMetrics:
                 for member_name, member in group.members.items():
                     yield (kind, member_name), float(read(member))
 
-        Computed(r, f"holdfast_condition_{name}", text, ["kind", "name"], values)
+        ComputedGauge(r, f"holdfast_condition_{name}", text, ["kind", "name"], values)

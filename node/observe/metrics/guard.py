@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.cascade import Event
-from node.observe.condition import ConditionGroup
-from node.observe.families import (
+from node.observe.cascading_failures import FailureEvent
+from node.observe.failure_prediction import ConditionGroup
+from node.observe.metric_types import (
     CALL_BOUNDS_S,
     Counters,
     Gauges,
@@ -89,7 +89,7 @@ class GuardMetrics:
         lost, is_up = self._lost.cell(peer), self._up.cell(peer)
         if is_up.value and not up:
             lost.value += 1.0
-            self._cascades.note(Event.PEER_UNREACHABLE)
+            self._cascades.note(FailureEvent.PEER_UNREACHABLE)
         is_up.value = float(up)
         self._peers.set_out(peer, not up)
         self._suspicion.cell(peer).value = suspicion

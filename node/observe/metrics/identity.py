@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.cascade import Event
-from node.observe.families import (
+from node.observe.cascading_failures import FailureEvent
+from node.observe.metric_types import (
     Counters,
     Gauges,
     Histograms,
@@ -41,7 +41,7 @@ class IdentityMetrics:
 
     def config_read_timeout(self, operation: str) -> None:
         self._timeouts.cell(operation).value += 1.0
-        self._cascades.note(Event.IDENTITY_TIMEOUT)
+        self._cascades.note(FailureEvent.IDENTITY_TIMEOUT)
 
     def identity_version(self, v: int) -> None:
         self._version.cell().value = float(v)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.condition import ConditionGroup
-from node.observe.families import (
+from node.observe.failure_prediction import ConditionGroup
+from node.observe.metric_types import (
     Counters,
     Gauges,
 )

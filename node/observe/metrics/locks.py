@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.cascade import Event
-from node.observe.families import (
+from node.observe.cascading_failures import FailureEvent
+from node.observe.metric_types import (
     CALL_BOUNDS_S,
     Counters,
     Gauges,
@@ -48,7 +48,7 @@ class LockMetrics:
 
     def lock_timeout(self, operation: str) -> None:
         self._timeouts.cell(operation).value += 1.0
-        self._cascades.note(Event.LOCK_TIMEOUT)
+        self._cascades.note(FailureEvent.LOCK_TIMEOUT)
 
     def on_acquired(self, resource_class: str, seconds: float) -> None:
         self._seconds.cell(resource_class).observe(seconds)

@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.families import (
-    Computed,
+from node.observe.metric_types import (
+    ComputedGauge,
     Counters,
     Gauges,
 )
@@ -19,11 +19,11 @@ class ProcessMetrics:
 
     def __init__(self, r: CollectorRegistry, clock: Clock | None) -> None:
         self._used: Callable[[], int] | None = None
-        Computed(
+        ComputedGauge(
             r, "holdfast_memory_bytes", "Memory used by the node, including its drive processes.", [],
             lambda: [] if self._used is None else [((), float(self._used()))],
         )  # fmt: skip
-        Computed(
+        ComputedGauge(
             r, "holdfast_clock_timestamp_seconds", "This node's wall clock at the time of the scrape.", [],
             lambda: [] if clock is None else [((), clock.now())],
         )  # fmt: skip

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.families import (
+from node.observe.metric_types import (
     Counters,
     Gauges,
     Histograms,

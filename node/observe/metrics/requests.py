@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from prometheus_client import CollectorRegistry, generate_latest
 
-from node.observe.cascade import Event
-from node.observe.families import (
+from node.observe.cascading_failures import FailureEvent
+from node.observe.metric_types import (
     REQUEST_BOUNDS_S,
     Counters,
     Gauges,
@@ -80,13 +80,13 @@ class RequestMetrics:
         duration.observe(seconds)
         first_byte.observe(seconds if first_byte_s is None else first_byte_s)
         if status >= _SERVER_ERROR and operation in _UPLOADS:
-            self._cascades.note(Event.UPLOAD_FAILED)
+            self._cascades.note(FailureEvent.UPLOAD_FAILED)
 
     def completed_by_worker(self, operation: str, status: str, n: int) -> None:
         """Passes a worker's failed uploads to cascade detection. The requests are already counted."""
         if status.isdecimal() and int(status) >= _SERVER_ERROR and operation in _UPLOADS:
             for _ in range(n):
-                self._cascades.note(Event.UPLOAD_FAILED)
+                self._cascades.note(FailureEvent.UPLOAD_FAILED)
 
     def received(self, size_bytes: int) -> int:
         self.received_bytes.cell().value += size_bytes

@@ -35,7 +35,7 @@ from node.s3 import cors
 from node.s3.authorization import acl, principals, requester_pays
 from node.s3.authorization.principals import POLICY
 from node.s3.bucket_rules import NO_RULES, WRITER, BucketRules
-from node.s3.messages import documents
+from node.s3.messages import xml_bodies
 from node.s3.replies import requested_version
 
 if TYPE_CHECKING:
@@ -71,7 +71,7 @@ _WITHOUT_BUCKET = frozenset({"s3:ListAllMyBuckets", "s3:CreateBucket", "s3:TagRe
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class TargetResource:
     """The resource of a request: a bucket (`key` is None) or an object version ("" is the current one)."""
 
     bucket: str
@@ -164,7 +164,7 @@ class Access:
             return
         if version is None:
             version = requested_version(request.query.get("versionId"))
-        target = Target(bucket, key, version)
+        target = TargetResource(bucket, key, version)
         rules = NO_RULES
         if action not in _WITHOUT_BUCKET and bucket == request.bucket:
             rules = await self.rules_of(await request.info(), deadline=request.deadline)
@@ -192,7 +192,7 @@ class Access:
         if action in _BY_OBJECT_ACL and target.key is not None and not _writes_data(request):
             # A caller who may list the key may learn that it does not exist.
             request.context = {**request.context, "s3:prefix": target.key}
-            if await self._allows(request, rules, "s3:ListBucket", Target(bucket)):
+            if await self._allows(request, rules, "s3:ListBucket", TargetResource(bucket)):
                 await self._head(target, request.deadline)  # raises NoSuchKey
         raise AuthError("AccessDenied", "Access Denied")
 
@@ -201,7 +201,7 @@ class Access:
         caller = request.caller
         assert caller is not None, "authentication comes first"
         if not caller.is_root and not await self._allows(
-            request, NO_RULES, action, Target(request.bucket)
+            request, NO_RULES, action, TargetResource(request.bucket)
         ):
             raise AuthError("AccessDenied", "Access Denied")
 
@@ -211,13 +211,13 @@ class Access:
         if request.caller.is_root:
             return True
         rules = await self.rules_of(info, deadline=request.deadline)
-        return await self._allows(request, rules, "s3:ListBucket", Target(info.name))
+        return await self._allows(request, rules, "s3:ListBucket", TargetResource(info.name))
 
     async def may_see(self, request: Request, info: BucketInfo) -> bool:
         """Returns whether MinIO shows the bucket to a caller who may not list all buckets."""
         rules = await self.rules_of(info, deadline=request.deadline)
         for action in ("s3:ListBucket", "s3:GetBucketLocation"):
-            if await self._allows(request, rules, action, Target(info.name)):
+            if await self._allows(request, rules, action, TargetResource(info.name)):
                 return True
         return False
 
@@ -237,7 +237,7 @@ class Access:
             raise AuthError("AccessDenied", "Access Denied")
 
     async def _allows(
-        self, request: Request, rules: BucketRules, action: str, target: Target
+        self, request: Request, rules: BucketRules, action: str, target: TargetResource
     ) -> bool:
         caller, owner = request.caller, rules.owner
         assert caller is not None
@@ -266,7 +266,7 @@ class Access:
         return caller.anonymous or account_of(caller.owner) != account_of(owner)
 
     async def _decide(
-        self, request: Request, rules: BucketRules, action: str, target: Target, owner: str
+        self, request: Request, rules: BucketRules, action: str, target: TargetResource, owner: str
     ) -> Decision:
         """Evaluates the policies. `owner` owns the resource, which may be an object written by another account."""
         context: dict[str, Any] = {**request.context}
@@ -301,7 +301,7 @@ class Access:
             return decide()
 
     async def _granted(
-        self, request: Request, rules: BucketRules, action: str, target: Target
+        self, request: Request, rules: BucketRules, action: str, target: TargetResource
     ) -> bool:
         """Returns whether the bucket's or the object's ACL grants the action."""
         callers = _names_of(request, ignore_public="IgnorePublicAcls" in rules.blocked)
@@ -319,14 +319,14 @@ class Access:
         text, owner = record.system.get(ACL, ""), record.owner or rules.owner
         return acl.allows(text, canonical_id(owner), _BY_OBJECT_ACL[action], callers)
 
-    async def _version(self, target: Target, deadline: float) -> Record | None:
+    async def _version(self, target: TargetResource, deadline: float) -> Record | None:
         """Returns the target's record, or None if it does not exist."""
         try:
             return await self._head(target, deadline)
         except (NoSuchKey, NoSuchVersion, IsDeleteMarker):
             return None
 
-    async def _head(self, target: Target, deadline: float) -> Record:
+    async def _head(self, target: TargetResource, deadline: float) -> Record:
         return await self._store.head(
             target.bucket, target.key or "", version=target.version, deadline=deadline
         )
@@ -350,7 +350,7 @@ def _writes_data(request: Request) -> bool:
 def _cors_rules(text: str | None) -> tuple[cors.Rule, ...]:
     if text is None:
         return ()
-    return cors.rules_of(documents.parse(text.encode(), "CORSConfiguration"))
+    return cors.rules_of(xml_bodies.parse(text.encode(), "CORSConfiguration"))
 
 
 def ownership_of(settings: Mapping[str, str]) -> str:

@@ -12,7 +12,7 @@ from xml.etree.ElementTree import Element
 
 from node.errors import CodedError
 from node.model.grants import Grant, grants_of, text_of
-from node.s3.messages import documents, grammar
+from node.s3.messages import grammar, xml_bodies
 
 _GROUPS = "http://acs.amazonaws.com/groups/"
 ALL_USERS = f"{_GROUPS}global/AllUsers"
@@ -130,8 +130,8 @@ def _grantee(kind: str, name: str) -> str:
 def read(data: bytes, owner_id: str) -> str:
     """Parses an AccessControlPolicy document. Raises MalformedXML, MalformedACLError or InvalidArgument."""
     document = grammar.read(data, "AccessControlPolicy", GRAMMAR)
-    lists = list(documents.children(document, "AccessControlList"))
-    owners = list(documents.children(document, "Owner"))
+    lists = list(xml_bodies.children(document, "AccessControlList"))
+    owners = list(xml_bodies.children(document, "Owner"))
     if not lists or not owners:
         raise _malformed()
     if grammar.text(owners[0], "ID") != owner_id:
@@ -141,7 +141,7 @@ def read(data: bytes, owner_id: str) -> str:
 
 def _grant(element: Element) -> Grant:
     permission = grammar.text(element, "Permission")
-    grantee = next(documents.children(element, "Grantee"), None)
+    grantee = next(xml_bodies.children(element, "Grantee"), None)
     if grantee is None or permission not in PERMISSIONS:
         raise _malformed()
     for kind, element_name in (("id", "ID"), ("uri", "URI"), ("emailAddress", "EmailAddress")):

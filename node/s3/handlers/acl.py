@@ -12,7 +12,7 @@ from node.s3.authorization import acl
 from node.s3.authorization.access import OWNERSHIP
 from node.s3.bucket_rules import ENFORCED, PREFERRED, BucketRules
 from node.s3.handlers.configuration import OWNERSHIPS, acls_disabled, ownership_text, remove_setting
-from node.s3.handlers.steps.records import head_record, revise_record
+from node.s3.handlers.steps.object_records import head_record, revise_record
 from node.s3.messages.grammar import XSI
 from node.s3.replies import owner_element
 from node.s3.types import Reply, Request, xml_reply

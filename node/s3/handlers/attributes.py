@@ -5,9 +5,9 @@ from __future__ import annotations
 from node import limits
 from node.buckets.encryption import check_customer_key
 from node.errors import CodedError
-from node.model.cold import storage_class
+from node.model.cold_storage import storage_class
 from node.protocol.record import Record
-from node.s3.handlers.steps.records import head_record
+from node.s3.handlers.steps.object_records import head_record
 from node.s3.messages import codec, encryption
 from node.s3.replies import checksum_elements, checksum_type, last_modified, version_header
 from node.s3.types import Reply, Request, xml_reply

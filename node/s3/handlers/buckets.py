@@ -17,7 +17,7 @@ from node.s3.authorization.access import OWNERSHIP
 from node.s3.handlers import object_lock
 from node.s3.handlers.acl import of_new_bucket, reset_bucket
 from node.s3.handlers.configuration import TAGGING, tagging_text, tags_of
-from node.s3.messages import codec, documents, grammar
+from node.s3.messages import codec, grammar, xml_bodies
 from node.s3.messages import headers as wire
 from node.s3.replies import owner_element
 from node.s3.types import Reply, Request, xml_reply
@@ -97,7 +97,7 @@ def seen_by(request: Request) -> Callable[[str], bool]:
 
 async def create(request: Request) -> Reply:
     wire.refuse_unsupported(request.headers)
-    _check_location(documents.location_constraint(request.document), request.services.region)
+    _check_location(xml_bodies.location_constraint(request.document), request.services.region)
     store, bucket, owner = request.store, request.bucket, request.owner
     settings = of_new_bucket(request) | object_lock.of_new_bucket(request.headers)
     settings |= await _tags_of_new_bucket(request)
@@ -137,7 +137,7 @@ async def _tags_of_new_bucket(request: Request) -> dict[str, str]:
     """Authorizes the tags in a CreateBucket request and returns them as a bucket setting."""
     if not request.document.strip():
         return {}
-    document = documents.parse(request.document, "CreateBucketConfiguration")
+    document = xml_bodies.parse(request.document, "CreateBucketConfiguration")
     tags = tags_of(document, limits.MAX_BUCKET_TAGS, "Tags")
     if not tags:
         return {}
@@ -190,7 +190,7 @@ async def put_versioning(request: Request) -> Reply:
         "VersioningConfiguration",
         {"VersioningConfiguration": "Status? MfaDelete?"},
     )
-    values = {documents.local(child.tag): (child.text or "").strip() for child in document}
+    values = {xml_bodies.local(child.tag): (child.text or "").strip() for child in document}
     state = values.get("Status", "")
     if state not in (ENABLED, SUSPENDED):
         raise CodedError(

@@ -12,7 +12,7 @@ from node.protocol.record import Kind, Record
 from node.s3 import errors
 from node.s3.handlers import object_lock
 from node.s3.handlers.steps.events import announce_all
-from node.s3.messages import documents
+from node.s3.messages import xml_bodies
 from node.s3.replies import requested_version
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import EMPTY, Xml, element, fields, join
@@ -20,7 +20,7 @@ from node.xml_writer import EMPTY, Xml, element, fields, join
 
 async def delete_many(request: Request) -> Reply:
     """Deletes the keys and reports the results in request order."""
-    quiet, entries = documents.delete_entries(request.document)
+    quiet, entries = xml_bodies.delete_entries(request.document)
     await request.store.head_bucket(request.bucket, deadline=request.deadline)
     outcomes: dict[int, DeleteResult | AuthError] = {}
     allowed: dict[int, Deletion] = {}
@@ -45,7 +45,7 @@ async def delete_many(request: Request) -> Reply:
     return xml_reply("DeleteResult", results)
 
 
-async def _allowed(request: Request, entry: documents.DeleteEntry) -> Deletion:
+async def _allowed(request: Request, entry: xml_bodies.DeleteEntry) -> Deletion:
     """Validates and authorizes one entry, and returns its deletion."""
     names.check_key(entry.key)
     action = "s3:DeleteObjectVersion" if entry.version_id else "s3:DeleteObject"
@@ -60,7 +60,7 @@ async def _allowed(request: Request, entry: documents.DeleteEntry) -> Deletion:
 
 
 def _result_element(
-    entry: documents.DeleteEntry, outcome: DeleteResult | AuthError, quiet: bool
+    entry: xml_bodies.DeleteEntry, outcome: DeleteResult | AuthError, quiet: bool
 ) -> Xml:
     """Returns an entry's result element, which is empty for a success in quiet mode."""
     name = fields(Key=entry.key, VersionId=entry.version_id or None)

@@ -12,7 +12,7 @@ from xml.etree.ElementTree import Element
 
 from node import limits
 from node.buckets import access_log
-from node.buckets.access_log import PartitionDateSource, Target
+from node.buckets.access_log import LogDestination, PartitionDateSource
 from node.config.feature_levels import COLD
 from node.errors import CodedError, NoSuchBucket
 from node.model import lifecycle_rules, notifications, replication
@@ -25,8 +25,8 @@ from node.s3.authorization import access, requester_pays
 from node.s3.messages import grammar
 from node.s3.messages import headers as wire
 from node.s3.messages.codec import NAMESPACE
-from node.s3.messages.documents import malformed
 from node.s3.messages.grammar import Grammar
+from node.s3.messages.xml_bodies import malformed
 from node.s3.types import Reply, Request, document_reply, xml_reply
 from node.xml_writer import Xml, element, fields
 
@@ -304,7 +304,7 @@ async def put_request_payment(request: Request) -> Reply:
 
 
 # ---- access logs -------------------------------------------------------------------------------------
-def _log_target(document: Element) -> Target | None:
+def _log_target(document: Element) -> LogDestination | None:
     enabled = document.find("{*}LoggingEnabled")
     if enabled is None:
         return None
@@ -317,7 +317,7 @@ def _log_target(document: Element) -> Target | None:
         if source not in list(PartitionDateSource):
             raise malformed(f"PartitionDateSource must be one of {', '.join(PartitionDateSource)}")
         dates = PartitionDateSource(source)
-    return Target(
+    return LogDestination(
         grammar.text(enabled, "TargetBucket"), grammar.text(enabled, "TargetPrefix"), dates
     )
 
@@ -355,7 +355,7 @@ async def put_logging(request: Request) -> Reply:
         if target.dates is not None:
             account = request.services.identity.account_of(source.owner)
             place = f"{account}/{request.services.region}/{request.bucket}/"
-            target = Target(target.bucket, target.prefix + place, target.dates)
+            target = LogDestination(target.bucket, target.prefix + place, target.dates)
         await request.allow("s3:PutObject", target.bucket, target.prefix + "log")
     setting = {access_log.TARGET: access_log.target_setting(target)}
     return await replace(LOGGING, derived=lambda _: setting).put(request)

@@ -13,7 +13,7 @@ from node.protocol.record import Record
 from node.s3.handlers.objects import new_object
 from node.s3.handlers.status_headers import status_headers
 from node.s3.handlers.steps.events import announce
-from node.s3.handlers.steps.records import reveal_missing
+from node.s3.handlers.steps.object_records import reveal_missing
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.codec import Headers

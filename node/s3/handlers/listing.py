@@ -9,7 +9,7 @@ from operator import not_
 
 from node import limits
 from node.errors import CodedError
-from node.model.cold import storage_class
+from node.model.cold_storage import storage_class
 from node.model.listings import ListedObject, ListedVersion, Listing
 from node.model.versions import shown_id
 from node.s3.messages import codec

@@ -13,7 +13,7 @@ from node.s3.handlers.listing import list_query
 from node.s3.handlers.objects import new_object
 from node.s3.handlers.status_headers import status_headers
 from node.s3.handlers.steps.events import announce
-from node.s3.messages import codec, documents, encryption
+from node.s3.messages import codec, encryption, xml_bodies
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body
 from node.s3.replies import (
@@ -75,7 +75,7 @@ async def upload_part(request: Request) -> Reply:
 
 
 async def complete(request: Request) -> Reply:
-    parts = documents.completed_parts(request.document)
+    parts = xml_bodies.completed_parts(request.document)
     headers = request.headers
     record = await request.store.complete_upload(
         request.bucket,

@@ -18,9 +18,9 @@ from node.model.protection import (
     protection_annotations,
 )
 from node.model.versions import ENABLED, VERSIONING
-from node.s3.handlers.steps.records import head_record
+from node.s3.handlers.steps.object_records import head_record
 from node.s3.messages import codec, grammar
-from node.s3.messages.documents import malformed
+from node.s3.messages.xml_bodies import malformed
 from node.s3.replies import requested_version
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import element, fields

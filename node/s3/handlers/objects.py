@@ -15,7 +15,7 @@ from node.protocol.record import Kind, Record
 from node.s3.handlers import acl, object_lock
 from node.s3.handlers.status_headers import status_headers
 from node.s3.handlers.steps.events import announce, announce_removal
-from node.s3.handlers.steps.replicas import of_replica
+from node.s3.handlers.steps.incoming_replicas import of_replica
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body

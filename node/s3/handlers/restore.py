@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from node.errors import CodedError
 from node.model.versions import public_id
-from node.s3.handlers.steps.records import head_record
+from node.s3.handlers.steps.object_records import head_record
 from node.s3.messages import grammar
 from node.s3.messages.codec import integer
 from node.s3.replies import version_header

@@ -6,7 +6,7 @@ from node import limits
 from node.protocol import record as records
 from node.s3.authorization.context import tag_context
 from node.s3.handlers.configuration import TAGGING_GRAMMAR, tag_elements, tags_of
-from node.s3.handlers.steps.records import head_record, revise_record
+from node.s3.handlers.steps.object_records import head_record, revise_record
 from node.s3.messages import grammar
 from node.s3.replies import version_header
 from node.s3.types import Reply, Request, xml_reply

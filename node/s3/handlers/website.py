@@ -11,14 +11,14 @@ from iam.errors import AuthError
 from node.errors import ClientError, CodedError, HoldfastError
 from node.model.names import check_key
 from node.s3 import errors, website
-from node.s3.errors import Fault
+from node.s3.errors import ErrorResponse
 from node.s3.handlers import objects
 from node.s3.handlers.configuration import Configuration
 from node.s3.handlers.steps.execution import perform
 from node.s3.messages import headers as wire
 from node.s3.messages.codec import Headers
 from node.s3.types import Reply, Request
-from node.s3.website import Site
+from node.s3.website import WebsiteConfig
 from node.xml_writer import element, fields, legal
 
 CONFIGURATION = Configuration(
@@ -44,7 +44,7 @@ async def put(request: Request) -> Reply:
 
 async def page(request: Request) -> Reply:
     """Serves a website request with an object, a redirect or an error page."""
-    asked, site = request.key, Site()
+    asked, site = request.key, WebsiteConfig()
     try:
         site = await _site(request)
         return await _document(request, site)
@@ -58,7 +58,7 @@ async def page(request: Request) -> Reply:
     return await _error_document(request, site, fault) or _error_page(request, fault)
 
 
-async def _site(request: Request) -> Site:
+async def _site(request: Request) -> WebsiteConfig:
     info = await request.info()
     text = info.settings.get(website.WEBSITE)
     if text is None:
@@ -66,7 +66,7 @@ async def _site(request: Request) -> Site:
     return website.site_of(text)
 
 
-async def _document(request: Request, site: Site) -> Reply:
+async def _document(request: Request, site: WebsiteConfig) -> Reply:
     key = request.key
     if site.everything is not None:
         return _moved(request, site.everything, key)
@@ -108,7 +108,9 @@ async def _is_there(request: Request, key: str) -> bool:
     return True
 
 
-async def _error_document(request: Request, site: Site, fault: Fault) -> Reply | None:
+async def _error_document(
+    request: Request, site: WebsiteConfig, fault: ErrorResponse
+) -> Reply | None:
     """Serves the site's error document, if it has one that the caller may read."""
     if not site.error_key:
         return None
@@ -122,7 +124,7 @@ async def _error_document(request: Request, site: Site, fault: Fault) -> Reply |
     return reply
 
 
-def _error_page(request: Request, fault: Fault) -> Reply:
+def _error_page(request: Request, fault: ErrorResponse) -> Reply:
     title = f"{fault.status} {HTTPStatus(fault.status).phrase}"
     details = (
         f"Code: {fault.code}",

@@ -13,7 +13,7 @@ from xml.etree.ElementTree import Element
 
 from node import limits, xml_writer
 from node.errors import CodedError
-from node.s3.messages import documents
+from node.s3.messages import xml_bodies
 from node.s3.messages.codec import NAMESPACE
 from node.xml_writer import Xml
 
@@ -32,29 +32,29 @@ def read(data: bytes, root: str, grammar: Grammar) -> Element:
             "Your request was too big.",
             MaxMessageLengthBytes=str(limits.MAX_CONFIGURATION_BYTES),
         )
-    element = documents.parse(data, root)
+    element = xml_bodies.parse(data, root)
     _check(element, grammar)
     return element
 
 
 def _check(element: Element, grammar: Grammar) -> None:
-    name = documents.local(element.tag)
+    name = xml_bodies.local(element.tag)
     if grammar.get(name) == REFUSED:
         raise CodedError("NotImplemented", f"{name} is not implemented")
     known = {item.rstrip("?*+"): item[-1] for item in grammar.get(name, "").split()}
     counts = dict.fromkeys(known, 0)
     for child in element:
-        child_name = documents.local(child.tag)
+        child_name = xml_bodies.local(child.tag)
         if child_name not in known:
-            raise documents.malformed(f"The element {child_name[:100]} is not allowed in {name}")
+            raise xml_bodies.malformed(f"The element {child_name[:100]} is not allowed in {name}")
         counts[child_name] += 1
         _check(child, grammar)
     for child_name, count in counts.items():
         often = known[child_name]
         if count == 0 and often not in "?*":
-            raise documents.malformed(f"{name} has no {child_name}")
+            raise xml_bodies.malformed(f"{name} has no {child_name}")
         if count > 1 and often not in "*+":
-            raise documents.malformed(f"{name} has more than one {child_name}")
+            raise xml_bodies.malformed(f"{name} has more than one {child_name}")
 
 
 def text_of(element: Element) -> str:
@@ -66,12 +66,12 @@ def _serialized(element: Element, attributes: dict[str, str]) -> Xml:
     if _TYPE in element.attrib:
         attributes |= {"xmlns:xsi": XSI, "xsi:type": element.attrib[_TYPE]}
     content = [_serialized(child, {}) for child in element] or element.text
-    return xml_writer.element(documents.local(element.tag), content, attributes=attributes)
+    return xml_writer.element(xml_bodies.local(element.tag), content, attributes=attributes)
 
 
 def texts(element: Element, name: str) -> list[str]:
     """Returns the text of every child with this name."""
-    return [child.text or "" for child in documents.children(element, name)]
+    return [child.text or "" for child in xml_bodies.children(element, name)]
 
 
 def text(element: Element, name: str, default: str = "") -> str:

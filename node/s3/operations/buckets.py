@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from node.s3.handlers import buckets, bulk_deletes, forms, listing, multipart
+from node.s3.handlers import buckets, bulk_deletes, listing, multipart, post_object
 from node.s3.operations import condition_keys
-from node.s3.operations.rows import DEFAULT_POLICY, row, setting
-from node.s3.types import BodyKind, Level, Operation
+from node.s3.operations.entry_builders import DEFAULT_POLICY, row, setting
+from node.s3.types import BodyKind, Operation, ResourceLevel
 
 BUCKETS: tuple[Operation, ...] = (
     row(
         "ListBuckets",
         "GET",
-        Level.SERVICE,
+        ResourceLevel.SERVICE,
         "s3:ListAllMyBuckets",
         buckets.list_buckets,
         optional="max-buckets continuation-token prefix bucket-region",
@@ -20,7 +20,7 @@ BUCKETS: tuple[Operation, ...] = (
     row(
         "CreateBucket",
         "PUT",
-        Level.BUCKET,
+        ResourceLevel.BUCKET,
         "s3:CreateBucket",
         buckets.create,
         body=BodyKind.XML,
@@ -29,12 +29,12 @@ BUCKETS: tuple[Operation, ...] = (
         "the owner creates the bucket again, `us-east-1` returns 200 and resets the ACL; "
         "other regions return 409",
     ),
-    row("HeadBucket", "HEAD", Level.BUCKET, "s3:ListBucket", buckets.head),
-    row("DeleteBucket", "DELETE", Level.BUCKET, "s3:DeleteBucket", buckets.delete),
+    row("HeadBucket", "HEAD", ResourceLevel.BUCKET, "s3:ListBucket", buckets.head),
+    row("DeleteBucket", "DELETE", ResourceLevel.BUCKET, "s3:DeleteBucket", buckets.delete),
     row(
         "GetBucketLocation",
         "GET",
-        Level.BUCKET,
+        ResourceLevel.BUCKET,
         "s3:GetBucketLocation",
         buckets.location,
         query="location",
@@ -57,7 +57,7 @@ BUCKETS: tuple[Operation, ...] = (
     row(
         "ListObjects",
         "GET",
-        Level.BUCKET,
+        ResourceLevel.BUCKET,
         "s3:ListBucket",
         listing.list_objects,
         optional="prefix delimiter marker max-keys encoding-type",
@@ -65,7 +65,7 @@ BUCKETS: tuple[Operation, ...] = (
     row(
         "ListObjectsV2",
         "GET",
-        Level.BUCKET,
+        ResourceLevel.BUCKET,
         "s3:ListBucket",
         listing.list_objects_v2,
         query="list-type=2",
@@ -74,7 +74,7 @@ BUCKETS: tuple[Operation, ...] = (
     row(
         "ListObjectVersions",
         "GET",
-        Level.BUCKET,
+        ResourceLevel.BUCKET,
         "s3:ListBucketVersions",
         listing.list_versions,
         query="versions",
@@ -84,7 +84,7 @@ BUCKETS: tuple[Operation, ...] = (
     row(
         "ListMultipartUploads",
         "GET",
-        Level.BUCKET,
+        ResourceLevel.BUCKET,
         "s3:ListBucketMultipartUploads",
         multipart.list_uploads,
         query="uploads",
@@ -93,7 +93,7 @@ BUCKETS: tuple[Operation, ...] = (
     row(
         "DeleteObjects",
         "POST",
-        Level.BUCKET,
+        ResourceLevel.BUCKET,
         "s3:DeleteObject",
         bulk_deletes.delete_many,
         query="delete",
@@ -103,9 +103,9 @@ BUCKETS: tuple[Operation, ...] = (
     row(
         "PostObject",
         "POST",
-        Level.BUCKET,
+        ResourceLevel.BUCKET,
         "s3:PutObject",
-        forms.post,
+        post_object.post,
         body=BodyKind.PAYLOAD,
         authorizes_itself=True,  # the credentials are in the form
         note="HTML form upload; a file of 5 MiB or more gets a multipart ETag",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from node import limits
 from node.s3.messages import header_support
 from node.s3.operations.table import CONTROL, IMPLEMENTED, UNSUPPORTED
-from node.s3.types import Level, Operation
+from node.s3.types import Operation, ResourceLevel
 
 _HEAD = f"""\
 # S3 compatibility
@@ -51,19 +51,19 @@ _TESTS = """\
 ceph/s3-tests, but do not show how many tests of that suite pass.
 """
 _PATHS = {
-    Level.SERVICE: "/",
-    Level.BUCKET: "/bucket",
-    Level.OBJECT: "/bucket/key",
-    Level.CONTROL: "/v20180820/tags/ARN",
+    ResourceLevel.SERVICE: "/",
+    ResourceLevel.BUCKET: "/bucket",
+    ResourceLevel.OBJECT: "/bucket/key",
+    ResourceLevel.CONTROL: "/v20180820/tags/ARN",
 }
 
 
 def document() -> str:
     parts = [_HEAD]
     for level, title in (
-        (Level.SERVICE, "Service"),
-        (Level.BUCKET, "Buckets"),
-        (Level.OBJECT, "Objects"),
+        (ResourceLevel.SERVICE, "Service"),
+        (ResourceLevel.BUCKET, "Buckets"),
+        (ResourceLevel.OBJECT, "Objects"),
     ):
         rows = [row for row in IMPLEMENTED if row.level is level]
         parts.append(f"## {title}\n\n{_table(rows)}")

@@ -9,7 +9,7 @@ from node import limits
 from node.s3.authorization.context import lock_context
 from node.s3.handlers import object_lock
 from node.s3.handlers.configuration import tags_of
-from node.s3.messages import documents, grammar
+from node.s3.messages import grammar, xml_bodies
 from node.s3.types import Request
 
 
@@ -32,8 +32,8 @@ def new_bucket(request: Request) -> Mapping[str, Any]:
     """Returns the condition keys for a new bucket's location and tags."""
     if not request.document.strip():
         return {}
-    place = documents.location_constraint(request.document)
-    document = documents.parse(request.document, "CreateBucketConfiguration")
+    place = xml_bodies.location_constraint(request.document)
+    document = xml_bodies.parse(request.document, "CreateBucketConfiguration")
     tags = tags_of(document, limits.MAX_BUCKET_TAGS, "Tags")
     found: dict[str, Any] = {f"aws:RequestTag/{name}": value for name, value in tags.items()}
     if tags:

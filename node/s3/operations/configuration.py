@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from node.s3.handlers import acl, configuration, inventory, object_lock, replication, website
 from node.s3.handlers import policy as bucket_policy
-from node.s3.operations.rows import ACL_NOTE, document, setting
+from node.s3.operations.entry_builders import ACL_NOTE, document, setting
 from node.s3.types import Operation
 
 CONFIGURATION: tuple[Operation, ...] = (

@@ -13,8 +13,8 @@ from node.s3.handlers import (
     tagging,
 )
 from node.s3.operations import condition_keys
-from node.s3.operations.rows import ACL_NOTE, DEFAULT_POLICY, row
-from node.s3.types import BodyKind, Level, Operation
+from node.s3.operations.entry_builders import ACL_NOTE, DEFAULT_POLICY, row
+from node.s3.types import BodyKind, Operation, ResourceLevel
 
 _RESPONSE_OVERRIDES = (
     "response-cache-control response-content-disposition response-content-encoding "
@@ -25,7 +25,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "PutObject",
         "PUT",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:PutObject",
         objects.put,
         body=BodyKind.PAYLOAD,
@@ -34,7 +34,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "CopyObject",
         "PUT",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:PutObject",
         copying.copy_object,
         headers="x-amz-copy-source",
@@ -43,7 +43,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "GetObject",
         "GET",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:GetObject",
         objects.get,
         body=BodyKind.STREAM,
@@ -53,7 +53,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "HeadObject",
         "HEAD",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:GetObject",
         objects.head,
         optional=f"partNumber versionId {_RESPONSE_OVERRIDES}",
@@ -62,7 +62,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "DeleteObject",
         "DELETE",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:DeleteObject",
         objects.delete,
         optional="versionId",
@@ -71,7 +71,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "GetObjectAttributes",
         "GET",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:GetObjectAttributes",
         attributes.get_attributes,
         query="attributes",
@@ -81,7 +81,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "GetObjectTagging",
         "GET",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:GetObjectTagging",
         tagging.get,
         query="tagging",
@@ -92,7 +92,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "PutObjectTagging",
         "PUT",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:PutObjectTagging",
         tagging.put,
         query="tagging",
@@ -105,7 +105,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "DeleteObjectTagging",
         "DELETE",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:DeleteObjectTagging",
         tagging.delete,
         query="tagging",
@@ -116,7 +116,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "RestoreObject",
         "POST",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:RestoreObject",
         restore.restore,
         query="restore",
@@ -128,7 +128,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "GetObjectAcl",
         "GET",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:GetObjectAcl",
         acl.get_object,
         query="acl",
@@ -139,7 +139,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "PutObjectAcl",
         "PUT",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:PutObjectAcl",
         acl.put_object,
         query="acl",
@@ -153,7 +153,7 @@ OBJECTS: tuple[Operation, ...] = (
         row(
             f"{method.capitalize()}Object{name}",
             method,
-            Level.OBJECT,
+            ResourceLevel.OBJECT,
             f"s3:{method.capitalize()}Object{name}",
             handler,
             query=query,
@@ -178,7 +178,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "CreateMultipartUpload",
         "POST",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:PutObject",
         multipart.create,
         query="uploads",
@@ -186,7 +186,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "UploadPart",
         "PUT",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:PutObject",
         multipart.upload_part,
         query="partNumber uploadId",
@@ -195,7 +195,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "UploadPartCopy",
         "PUT",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:PutObject",
         copying.copy_part,
         query="partNumber uploadId",
@@ -205,7 +205,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "CompleteMultipartUpload",
         "POST",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:PutObject",
         multipart.complete,
         query="uploadId",
@@ -215,7 +215,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "AbortMultipartUpload",
         "DELETE",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:AbortMultipartUpload",
         multipart.abort,
         query="uploadId",
@@ -223,7 +223,7 @@ OBJECTS: tuple[Operation, ...] = (
     row(
         "ListParts",
         "GET",
-        Level.OBJECT,
+        ResourceLevel.OBJECT,
         "s3:ListMultipartUploadParts",
         multipart.list_parts,
         query="uploadId",

@@ -6,15 +6,15 @@ botocore's model.
 
 from __future__ import annotations
 
-from node.s3.handlers import control, website
+from node.s3.handlers import control_tagging, website
 from node.s3.handlers.preflight import preflight
 from node.s3.handlers.unimplemented import not_implemented
 from node.s3.operations import unsupported
 from node.s3.operations.buckets import BUCKETS
 from node.s3.operations.configuration import CONFIGURATION
+from node.s3.operations.entry_builders import DEFAULT_POLICY, row
 from node.s3.operations.objects import OBJECTS
-from node.s3.operations.rows import DEFAULT_POLICY, row
-from node.s3.types import BodyKind, Level, Operation
+from node.s3.types import BodyKind, Operation, ResourceLevel
 
 IMPLEMENTED: tuple[Operation, ...] = (
     *BUCKETS,
@@ -29,13 +29,13 @@ IMPLEMENTED: tuple[Operation, ...] = (
             policy=DEFAULT_POLICY,
             note="CORS preflight; needs no credentials",
         )
-        for level in (Level.BUCKET, Level.OBJECT)
+        for level in (ResourceLevel.BUCKET, ResourceLevel.OBJECT)
     ),
     *OBJECTS,
 )
 
 
-def _refused(text: str, level: Level) -> tuple[Operation, ...]:
+def _refused(text: str, level: ResourceLevel) -> tuple[Operation, ...]:
     rows = []
     for line in text.strip().splitlines():
         name, method, *query = line.split()
@@ -60,8 +60,8 @@ def _refused(text: str, level: Level) -> tuple[Operation, ...]:
 
 
 UNSUPPORTED: tuple[Operation, ...] = (
-    *_refused(unsupported.BUCKET_OPERATIONS, Level.BUCKET),
-    *_refused(unsupported.OBJECT_OPERATIONS, Level.OBJECT),
+    *_refused(unsupported.BUCKET_OPERATIONS, ResourceLevel.BUCKET),
+    *_refused(unsupported.OBJECT_OPERATIONS, ResourceLevel.OBJECT),
 )
 
 OPERATIONS: tuple[Operation, ...] = (*IMPLEMENTED, *UNSUPPORTED)
@@ -71,7 +71,7 @@ PAGES: tuple[Operation, ...] = (
     row(
         "GetPage",
         "GET",
-        Level.PAGE,
+        ResourceLevel.PAGE,
         "s3:GetObject",
         website.page,
         body=BodyKind.STREAM,
@@ -81,28 +81,28 @@ PAGES: tuple[Operation, ...] = (
     row(
         "HeadPage",
         "HEAD",
-        Level.PAGE,
+        ResourceLevel.PAGE,
         "s3:GetObject",
         website.page,
         policy="HeadObject",
         authorizes_itself=True,
     ),
-    row("PreflightPage", "OPTIONS", Level.PAGE, "", preflight, policy=DEFAULT_POLICY),
+    row("PreflightPage", "OPTIONS", ResourceLevel.PAGE, "", preflight, policy=DEFAULT_POLICY),
 )
 
 # S3 Control, the account-level API, which Terraform uses for bucket tags.
 CONTROL: tuple[Operation, ...] = tuple(
-    row(name, method, Level.CONTROL, action, handler, body=body, policy=DEFAULT_POLICY)
+    row(name, method, ResourceLevel.CONTROL, action, handler, body=body, policy=DEFAULT_POLICY)
     for name, method, action, handler, body in (
         (
             "ListTagsForResource",
             "GET",
             "s3:GetBucketTagging",
-            control.list_tags,
+            control_tagging.list_tags,
             BodyKind.NONE,
         ),
-        ("TagResource", "POST", "s3:PutBucketTagging", control.tag, BodyKind.XML),
-        ("UntagResource", "DELETE", "s3:PutBucketTagging", control.untag, BodyKind.NONE),
+        ("TagResource", "POST", "s3:PutBucketTagging", control_tagging.tag, BodyKind.XML),
+        ("UntagResource", "DELETE", "s3:PutBucketTagging", control_tagging.untag, BodyKind.NONE),
     )
 )
 

@@ -19,7 +19,7 @@ from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol.drive_ops import DriveFault
 from node.protocol.register import Entry, Register
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.catalog.usage_counters import UsageCounters
 from node.storage_engine.faults import DriveError
@@ -27,7 +27,7 @@ from node.storage_engine.faults import DriveError
 DRIVE_REGISTERS_KEPT = 1024  # decoded registers cached for the next operation
 
 # Reference changes of shard files: (data id, new row, whether a staged file is consumed).
-References = list[tuple[bytes, rows.DataRow | None, bool]]
+References = list[tuple[bytes, row_format.DataRow | None, bool]]
 MAX_KEY_BYTES = 4096
 _UNSYNCED = 1024  # minimum number of marked rows before pruning
 _payload = attrgetter("payload")
@@ -59,7 +59,7 @@ class Catalog:
         self.tombstones = 0
         self.scrub = drive_ops.ScrubState()
         self.generations: dict[bytes, int] = {}
-        self.staged: dict[bytes, rows.StagedRow] = {}
+        self.staged: dict[bytes, row_format.StagedRow] = {}
         self.floor = ep.ZERO
         self.view = 0
         self.unlinks: list[bytes] = []  # files to delete once the batch is durable
@@ -73,87 +73,101 @@ class Catalog:
         self.marked = 0  # the last batch with a marked row
         self.tallies = UsageCounters(self)
         self.was_clean = self._open(drive_id, new_cluster, fresh=fresh)
-        self.rebuilding = self.get(rows.ROW_REBUILDING) is not None
+        self.rebuilding = self.get(row_format.ROW_REBUILDING) is not None
         self._load()
 
     # ---- opening and closing ---------------------------------------------------------------------
     def _open(self, drive_id: bytes, new_cluster: bool, *, fresh: bool) -> bool:
-        known = self.get(rows.ROW_DRIVE)
+        known = self.get(row_format.ROW_DRIVE)
         if known is None:
-            if self.get(rows.ROW_FORMAT) is not None or not fresh:
+            if self.get(row_format.ROW_FORMAT) is not None or not fresh:
                 raise DriveError(
                     DriveFault.CORRUPT,
                     "the catalog has lost its drive id: restore it, or rebuild the drive "
                     "with `holdfast drive rebuild`",
                 )
-            self.put(rows.ROW_DRIVE, rows.seal(rows.ROW_DRIVE, drive_id))
-            self.put(rows.ROW_FORMAT, rows.encode_generation(rows.ROW_FORMAT, rows.CATALOG_FORMAT))
+            self.put(row_format.ROW_DRIVE, row_format.seal(row_format.ROW_DRIVE, drive_id))
+            self.put(
+                row_format.ROW_FORMAT,
+                row_format.encode_generation(row_format.ROW_FORMAT, row_format.CATALOG_FORMAT),
+            )
             if not new_cluster:
-                self.put(rows.ROW_REBUILDING, rows.seal(rows.ROW_REBUILDING, b""))
+                self.put(row_format.ROW_REBUILDING, row_format.seal(row_format.ROW_REBUILDING, b""))
             self.tallies.complete()
             clean = True
         else:
-            if rows.unseal(rows.ROW_DRIVE, known) != drive_id:
+            if row_format.unseal(row_format.ROW_DRIVE, known) != drive_id:
                 raise DriveError(DriveFault.CORRUPT, "the catalog belongs to another drive")
-            version = self.get(rows.ROW_FORMAT)
-            stored = 0 if version is None else rows.decode_generation(rows.ROW_FORMAT, version)
-            if not 1 <= stored <= rows.CATALOG_FORMAT:
+            version = self.get(row_format.ROW_FORMAT)
+            stored = (
+                0
+                if version is None
+                else row_format.decode_generation(row_format.ROW_FORMAT, version)
+            )
+            if not 1 <= stored <= row_format.CATALOG_FORMAT:
                 raise DriveError(
                     DriveFault.CORRUPT, "the catalog's format is not supported by this release"
                 )
             self._migrate(stored)
-            clean = self.get(rows.ROW_CLEAN) is not None
-        self.delete(rows.ROW_CLEAN)
+            clean = self.get(row_format.ROW_CLEAN) is not None
+        self.delete(row_format.ROW_CLEAN)
         self.write_out()
         self.engine.flush()
         return clean
 
     def _migrate(self, stored: int) -> None:
-        for version in range(stored, rows.CATALOG_FORMAT):
+        for version in range(stored, row_format.CATALOG_FORMAT):
             STEPS[version](self)
             # The version is written in the same batch, so a power failure cannot leave a step half done.
-            self.put(rows.ROW_FORMAT, rows.encode_generation(rows.ROW_FORMAT, version + 1))
+            self.put(
+                row_format.ROW_FORMAT,
+                row_format.encode_generation(row_format.ROW_FORMAT, version + 1),
+            )
             self.write_out()
             self.engine.flush()
 
     def _load(self) -> None:
-        floor = self.get(rows.ROW_FLOOR)
+        floor = self.get(row_format.ROW_FLOOR)
         if floor is not None:
-            self.floor = rows.unseal(rows.ROW_FLOOR, floor)
-        view = self.get(rows.ROW_VIEW)
+            self.floor = row_format.unseal(row_format.ROW_FLOOR, floor)
+        view = self.get(row_format.ROW_VIEW)
         if view is not None:
-            self.view = rows.decode_generation(rows.ROW_VIEW, view)
-        for row, value in self._all(rows.IN_DOUBT):
-            key, epoch = rows.split_in_doubt(row)
-            self.in_doubt.setdefault(key, {})[epoch] = rows.decode_since(row, value)
-        for row, value in self._all(rows.BUCKET):
-            self.generations[row[1:]] = rows.decode_generation(row, value)
-        for row, value in self._all(rows.STAGED):
-            self.staged[row[1:]] = rows.decode_staged(row, value)
-        self.queue_depth = sum(1 for _ in self._all(rows.QUEUE))
-        self.tombstones = sum(1 for _ in self._all(rows.TOMBSTONE))
-        self.tallies.load(self._all(rows.USAGE))
+            self.view = row_format.decode_generation(row_format.ROW_VIEW, view)
+        for row, value in self._all(row_format.IN_DOUBT):
+            key, epoch = row_format.split_in_doubt(row)
+            self.in_doubt.setdefault(key, {})[epoch] = row_format.decode_since(row, value)
+        for row, value in self._all(row_format.BUCKET):
+            self.generations[row[1:]] = row_format.decode_generation(row, value)
+        for row, value in self._all(row_format.STAGED):
+            self.staged[row[1:]] = row_format.decode_staged(row, value)
+        self.queue_depth = sum(1 for _ in self._all(row_format.QUEUE))
+        self.tombstones = sum(1 for _ in self._all(row_format.TOMBSTONE))
+        self.tallies.load(self._all(row_format.USAGE))
         self.scrub = self._load_scrub()
 
     def _load_scrub(self) -> drive_ops.ScrubState:
-        row = self.get(rows.ROW_SCRUB)
+        row = self.get(row_format.ROW_SCRUB)
         try:
-            return drive_ops.ScrubState() if row is None else rows.decode_scrub(rows.ROW_SCRUB, row)
+            return (
+                drive_ops.ScrubState()
+                if row is None
+                else row_format.decode_scrub(row_format.ROW_SCRUB, row)
+            )
         except DriveError:
             return drive_ops.ScrubState()  # only progress is lost; the pass restarts
 
     def restart_scrub(self) -> None:
         """Starts a new scrub pass from the first key."""
         self.scrub = drive_ops.ScrubState(started_s=self.wall(), finished_s=self.scrub.finished_s)
-        self.put(rows.ROW_SCRUB, rows.encode(rows.ROW_SCRUB, self.scrub))
+        self.put(row_format.ROW_SCRUB, row_format.encode(row_format.ROW_SCRUB, self.scrub))
 
     def _all(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-        return self.engine.scan(prefix, rows.after(prefix))
+        return self.engine.scan(prefix, row_format.after(prefix))
 
     def close(self, *, clean: bool) -> None:
         """Writes the last batch and closes. `clean` means that the next start needs no sweep."""
         if clean:
-            self.put(rows.ROW_CLEAN, rows.seal(rows.ROW_CLEAN, b""))
+            self.put(row_format.ROW_CLEAN, row_format.seal(row_format.ROW_CLEAN, b""))
         try:
             self.write_out()
             self.engine.flush()
@@ -176,12 +190,12 @@ class Catalog:
         """Returns an inline shard stored in its own row, or b"" if it is missing or corrupt."""
         try:
             value = self._shards[row] if row in self._shards else self.engine.get_shard(row)
-            return b"" if value is None else rows.unseal(row, memoryview(value))
+            return b"" if value is None else row_format.unseal(row, memoryview(value))
         except DriveError:
             return b""  # the reader uses another drive and reports this one
 
     def put_shard(self, row: bytes, shard: drive_ops.Shard) -> None:
-        self._shards[row] = rows.seal(row, shard)
+        self._shards[row] = row_format.seal(row, shard)
 
     def delete_shard(self, row: bytes) -> None:
         self._shards[row] = None
@@ -221,11 +235,11 @@ class Catalog:
         """Loads a key's register."""
         if not 0 < len(key) <= MAX_KEY_BYTES:
             raise bad_key(key)
-        row = rows.REGISTER + key
+        row = row_format.REGISTER + key
         value = self._rows[row] if row in self._rows else self.engine.get(row)
         if value is None:
             return _NOTHING
-        data = rows.decode_register(row, value)
+        data = row_format.decode_register(row, value)
         in_doubt = self.in_doubt.get(key, ())
         entries = [Entry(e.epoch, e.epoch not in in_doubt, e) for e in data.entries]
         return Register(data.highest, tuple(entries))
@@ -233,10 +247,10 @@ class Catalog:
     def committed(self, key: bytes, register: Register, epoch: bytes) -> None:
         """Stores a register that has accepted `epoch`, and records the epoch as in doubt."""
         self.store(key, register)
-        self.mark(rows.REGISTER + key)
+        self.mark(row_format.REGISTER + key)
         since_s = self.wall()
-        row = rows.in_doubt_row(key, epoch)
-        self._rows[row] = rows.encode_since(row, since_s)
+        row = row_format.in_doubt_row(key, epoch)
+        self._rows[row] = row_format.encode_since(row, since_s)
         self.in_doubt.setdefault(key, {})[epoch] = since_s
 
     def cache_register(self, key: bytes, register: Register) -> None:
@@ -248,25 +262,25 @@ class Catalog:
     def raise_floor(self, floor: bytes) -> None:
         if floor > self.floor:
             self.floor = floor
-            self.put(rows.ROW_FLOOR, rows.seal(rows.ROW_FLOOR, floor))
-            self.mark(rows.ROW_FLOOR)
+            self.put(row_format.ROW_FLOOR, row_format.seal(row_format.ROW_FLOOR, floor))
+            self.mark(row_format.ROW_FLOOR)
 
     def store(self, key: bytes, register: Register) -> None:
         self.cached_registers.pop(key, None)
-        row = rows.REGISTER + key
+        row = row_format.REGISTER + key
         if not register.entries and register.highest <= self.floor:
             self.delete(row)
             return
         entries = tuple(map(_payload, register.entries))
-        self._rows[row] = rows.encode(row, rows.RegisterRow(register.highest, entries))
+        self._rows[row] = row_format.encode(row, row_format.RegisterRow(register.highest, entries))
 
     def shard_of(self, key: bytes, entry: Entry) -> drive_ops.Shard:
         field = entry.payload.shard
-        if field == rows.SHARD_NONE:
+        if field == row_format.SHARD_NONE:
             return b""
-        if field == rows.SHARD_APART:
+        if field == row_format.SHARD_APART:
             return self.get_shard(key + entry.epoch)
-        return rows.embedded(field)
+        return row_format.embedded(field)
 
     def drop_in_doubt(self, key: bytes, epoch: bytes) -> None:
         epochs = self.in_doubt.get(key)
@@ -276,7 +290,7 @@ class Catalog:
         if not epochs:
             del self.in_doubt[key]
             self.alone.pop(key, None)
-        self._rows[rows.in_doubt_row(key, epoch)] = None
+        self._rows[row_format.in_doubt_row(key, epoch)] = None
 
     # ---- tombstones ------------------------------------------------------------------------------
     def note_tombstone(self, key: bytes, *, known: bool) -> None:
@@ -286,30 +300,30 @@ class Catalog:
         """
         if not known:
             self.tombstones += 1
-        row = rows.TOMBSTONE + key
-        self.put(row, rows.encode_since(row, self.wall()))
+        row = row_format.TOMBSTONE + key
+        self.put(row, row_format.encode_since(row, self.wall()))
 
     def hint_tombstone(self, key: bytes) -> None:
         """Restores a tombstone's row if it is missing. The scrub calls this."""
-        if self.get(rows.TOMBSTONE + key) is None:
+        if self.get(row_format.TOMBSTONE + key) is None:
             self.note_tombstone(key, known=False)
 
     def drop_tombstone(self, key: bytes) -> None:
-        row = rows.TOMBSTONE + key
+        row = row_format.TOMBSTONE + key
         if self.get(row) is not None:
             self.tombstones -= 1
             self.delete(row)
 
     # ---- the repair queue ------------------------------------------------------------------------
-    def queued(self, key: bytes) -> rows.QueueRow | None:
-        row = rows.QUEUE + key
+    def queued(self, key: bytes) -> row_format.QueueRow | None:
+        row = row_format.QUEUE + key
         value = self.get(row)
         return None if value is None else self.queue_entry(row, value)
 
-    def queue_entry(self, row: bytes, value: bytes) -> rows.QueueRow | None:
+    def queue_entry(self, row: bytes, value: bytes) -> row_format.QueueRow | None:
         """Decodes a repair entry. A corrupt one is dropped; the redundancy scan will find the key again."""
         try:
-            return rows.decode_queue(row, value)
+            return row_format.decode_queue(row, value)
         except DriveError:
             self.queue_depth -= 1
             self.delete(row)
@@ -327,27 +341,27 @@ class Catalog:
             since_s = old.since_s
             if old.epoch == epoch:
                 missed = tuple(sorted({*old.missed, *missed}))
-        row = rows.QUEUE + key
-        self.put(row, rows.encode(row, rows.QueueRow(epoch, since_s, missed)))
+        row = row_format.QUEUE + key
+        self.put(row, row_format.encode(row, row_format.QueueRow(epoch, since_s, missed)))
 
     def dequeue(self, key: bytes, epoch: bytes, slots: tuple[int, ...] = ()) -> None:
         """Removes `slots`, or all slots if it is empty, from a key's repair entry."""
         old = self.queued(key)
         if old is None or old.epoch > epoch:
             return
-        row = rows.QUEUE + key
+        row = row_format.QUEUE + key
         left = tuple(slot for slot in old.missed if slots and slot not in slots)
         if left:
-            self.put(row, rows.encode(row, rows.QueueRow(old.epoch, old.since_s, left)))
+            self.put(row, row_format.encode(row, row_format.QueueRow(old.epoch, old.since_s, left)))
         else:
             self.queue_depth -= 1
             self.delete(row)
 
     # ---- shard file references ----
-    def data(self, data_id: bytes) -> rows.DataRow | None:
-        row = rows.DATA + data_id
+    def data(self, data_id: bytes) -> row_format.DataRow | None:
+        row = row_format.DATA + data_id
         value = self.get(row)
-        return None if value is None else rows.decode_data(row, value)
+        return None if value is None else row_format.decode_data(row, value)
 
     def size_of(self, data_id: bytes) -> int:
         """Returns the size of a referenced shard file, or 0 if it is unknown."""
@@ -359,14 +373,14 @@ class Catalog:
 
     def add_staged(self, data_id: bytes, size: int) -> None:
         """Records a complete, synced file. File threads call this, so it writes its own batch."""
-        staged = rows.StagedRow(size, self.wall())
-        row = rows.STAGED + data_id
-        self.engine.write({row: rows.encode(row, staged)}, {})
+        staged = row_format.StagedRow(size, self.wall())
+        row = row_format.STAGED + data_id
+        self.engine.write({row: row_format.encode(row, staged)}, {})
         self.staged[data_id] = staged
 
     def drop_staged(self, data_id: bytes) -> None:
         if self.staged.pop(data_id, None) is not None:
-            self.delete(rows.STAGED + data_id)
+            self.delete(row_format.STAGED + data_id)
 
     def plan_references(
         self, added: rec.Record | None, gone: Collection[Entry], *, bare: bool = False
@@ -397,7 +411,7 @@ class Catalog:
                     raise DriveError(DriveFault.NOT_FOUND, f"shard file {data_id.hex()}")
             size = staged.size if staged is not None else known.size if known is not None else 0
             references = (known.references if known is not None else 0) + change
-            row = rows.DataRow(size, references) if references > 0 else None
+            row = row_format.DataRow(size, references) if references > 0 else None
             plan.append((data_id, row, staged is not None))
         return plan
 
@@ -405,9 +419,9 @@ class Catalog:
         for data_id, data, staged in plan:
             if staged:
                 self.drop_staged(data_id)
-            row = rows.DATA + data_id
+            row = row_format.DATA + data_id
             if data is not None:
-                self.put(row, rows.encode(row, data))
+                self.put(row, row_format.encode(row, data))
             else:
                 self.delete(row)
                 if data_id not in self.staged:

@@ -15,9 +15,9 @@ from node.protocol import record as rec
 from node.protocol import register as reg
 from node.protocol.drive_ops import DriveFault
 from node.protocol.register import Entry, Register
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import MAX_KEY_BYTES, Catalog, bad_key
-from node.storage_engine.catalog.superseded import SupersededEpochs
+from node.storage_engine.catalog.superseded_commits import SupersededEpochs
 from node.storage_engine.catalog.usage_counters import usage_of
 from node.storage_engine.faults import DriveError
 from node.storage_engine.layout import FreeSpace
@@ -50,7 +50,7 @@ class KeyOps:
         for entry in register.entries:
             row = entry.payload
             shard = catalog.shard_of(key, entry) if op.inline else b""
-            bare = row.shard == rows.SHARD_LOST
+            bare = row.shard == row_format.SHARD_LOST
             entries.append(
                 drive_ops.StoredEntry(entry.epoch, row.base, entry.decided, row.record, shard, bare)
             )
@@ -64,7 +64,7 @@ class KeyOps:
         fenced = reg.fence(register, op.epoch)
         if fenced is not register:
             catalog.store(op.key, fenced)
-            catalog.mark(rows.REGISTER + op.key)
+            catalog.mark(row_format.REGISTER + op.key)
         return self.read(drive_ops.Read(op.key))
 
     def _known(self, key: bytes) -> Register:
@@ -81,7 +81,7 @@ class KeyOps:
         catalog = self._catalog
         if catalog.rebuilding:
             catalog.raise_floor(op.floor)
-            catalog.delete(rows.ROW_REBUILDING)
+            catalog.delete(row_format.ROW_REBUILDING)
             catalog.rebuilding = False
             return drive_ops.Done(), True
         return drive_ops.Done(), catalog.anything_unsynced()
@@ -90,8 +90,10 @@ class KeyOps:
         catalog = self._catalog
         if op.view > catalog.view:
             catalog.view = op.view
-            catalog.put(rows.ROW_VIEW, rows.encode_generation(rows.ROW_VIEW, op.view))
-            catalog.mark(rows.ROW_VIEW)
+            catalog.put(
+                row_format.ROW_VIEW, row_format.encode_generation(row_format.ROW_VIEW, op.view)
+            )
+            catalog.mark(row_format.ROW_VIEW)
         found = ((name.decode(), number) for name, number in catalog.generations.items())
         return drive_ops.FenceState(catalog.floor, tuple(found)), catalog.anything_unsynced()
 
@@ -102,8 +104,8 @@ class KeyOps:
         if lost and op.highest > register.highest:
             self._forget_lost(key)
             catalog.store(key, Register(op.highest))
-            catalog.mark(rows.REGISTER + key)
-        return drive_ops.Done(), catalog.unsynced(rows.REGISTER + key)
+            catalog.mark(row_format.REGISTER + key)
+        return drive_ops.Done(), catalog.unsynced(row_format.REGISTER + key)
 
     def _perhaps_lost(self, key: bytes) -> tuple[Register, bool]:
         """Returns a key's register and whether the drive may have lost an earlier one."""
@@ -117,7 +119,7 @@ class KeyOps:
 
     def _forget_lost(self, key: bytes) -> None:
         """Drops the in-doubt entries of a corrupt row and invalidates the usage counters."""
-        if self._catalog.get(rows.REGISTER + key) is not None:
+        if self._catalog.get(row_format.REGISTER + key) is not None:
             self._catalog.tallies.doubt()
         for epoch in tuple(self._catalog.in_doubt.get(key, ())):
             self._catalog.drop_in_doubt(key, epoch)
@@ -125,8 +127,8 @@ class KeyOps:
     def _waits(self, key: bytes, register: Register) -> bool:
         """Returns whether a reply about this register, or about the floor if it is empty, must wait for a flush."""
         catalog = self._catalog
-        return catalog.unsynced(rows.REGISTER + key) or (
-            not register.entries and catalog.unsynced(rows.ROW_FLOOR)
+        return catalog.unsynced(row_format.REGISTER + key) or (
+            not register.entries and catalog.unsynced(row_format.ROW_FLOOR)
         )
 
     # ---- writing ---------------------------------------------------------------------------------
@@ -151,13 +153,13 @@ class KeyOps:
         bucket = key.partition(b"\0")[0]
         if record.bucket_generation <= catalog.generations.get(bucket, -1):
             highest = reg.highest_answered(register, catalog.floor)
-            waits = self._waits(key, register) or catalog.unsynced(rows.BUCKET + bucket)
+            waits = self._waits(key, register) or catalog.unsynced(row_format.BUCKET + bucket)
             return drive_ops.CommitVote(False, highest, bucket_gone=True), waits
         if isinstance(op, drive_ops.Commit):
             shard = op.shard
         else:
             shard = self._own_shard(*op.source) if record.inline and record.size else b""
-        row = rows.EntryRow(epoch, record.base, op.record, rows.shard_field(shard))
+        row = row_format.EntryRow(epoch, record.base, op.record, row_format.shard_field(shard))
         after, accepted = reg.commit(register, catalog.floor, record.base, Entry(epoch, False, row))
         if not accepted:
             highest = reg.highest_answered(register, catalog.floor)
@@ -173,7 +175,7 @@ class KeyOps:
         elif isinstance(record, rec.Record):
             catalog.apply_references(catalog.plan_references(record, ()))
         catalog.committed(key, after, epoch)
-        if row.shard == rows.SHARD_APART:
+        if row.shard == row_format.SHARD_APART:
             catalog.put_shard(key + epoch, shard)
         if record.kind == _TOMBSTONE:
             catalog.note_tombstone(key, known=_has_tombstone(register.entries))
@@ -202,15 +204,17 @@ class KeyOps:
                 self._known(key)  # raises the specific error
             register = reg.fence(register, op.highest)
         known = register.find(record.epoch)
-        field = rows.SHARD_LOST if op.bare and record.inline else rows.shard_field(op.shard)
+        field = (
+            row_format.SHARD_LOST if op.bare and record.inline else row_format.shard_field(op.shard)
+        )
         if not op.shard and known is not None:
             field = known.payload.shard
         entry = Entry(
-            record.epoch, True, rows.EntryRow(record.epoch, record.base, op.record, field)
+            record.epoch, True, row_format.EntryRow(record.epoch, record.base, op.record, field)
         )
         after, gone, verdict = reg.repair(register, catalog.floor, entry)
-        if verdict in (reg.Repaired.BELOW_FLOOR, reg.Repaired.SUPERSEDED):
-            waits = self._waits(key, register) or catalog.unsynced(rows.ROW_FLOOR)
+        if verdict in (reg.RepairTransition.BELOW_FLOOR, reg.RepairTransition.SUPERSEDED):
+            waits = self._waits(key, register) or catalog.unsynced(row_format.ROW_FLOOR)
             return drive_ops.RepairDone(verdict), waits
         if op.shard:  # a record without data may use the reserve
             self._space.need(len(op.shard) + _ROW_BYTES)
@@ -227,9 +231,9 @@ class KeyOps:
         if len(op.shard) > DRIVE_EMBEDDED_SHARD_BYTES:
             catalog.put_shard(key + record.epoch, op.shard)
         if record.kind == rec.Kind.TOMBSTONE:
-            catalog.note_tombstone(key, known=catalog.get(rows.TOMBSTONE + key) is not None)
+            catalog.note_tombstone(key, known=catalog.get(row_format.TOMBSTONE + key) is not None)
         catalog.apply_references(plan)
-        catalog.mark(rows.REGISTER + key)
+        catalog.mark(row_format.REGISTER + key)
         return drive_ops.RepairDone(verdict), True
 
     def decided(self, op: drive_ops.MarkCommitted) -> Answer:
@@ -304,8 +308,8 @@ class KeyOps:
             raise DriveError(DriveFault.BAD_REQUEST, "only tombstones can be collected")
         after, floor = reg.collect(register, catalog.floor, epoch)
         if after is None:
-            catalog.delete(rows.REGISTER + key)
-            catalog.mark(rows.REGISTER + key)
+            catalog.delete(row_format.REGISTER + key)
+            catalog.mark(row_format.REGISTER + key)
             catalog.drop_tombstone(key)
             catalog.raise_floor(floor)
             self._superseded.add(epoch)
@@ -338,10 +342,10 @@ class KeyOps:
     def bucket_fence(self, op: drive_ops.BucketFence) -> Answer:
         catalog = self._catalog
         bucket = op.bucket.encode()
-        row = rows.BUCKET + bucket
+        row = row_format.BUCKET + bucket
         if op.generation > catalog.generations.get(bucket, -1):
             catalog.generations[bucket] = op.generation
-            catalog.put(row, rows.encode_generation(row, op.generation))
+            catalog.put(row, row_format.encode_generation(row, op.generation))
             catalog.mark(row)
         return drive_ops.Done(), catalog.unsynced(row)
 
@@ -366,7 +370,7 @@ class KeyOps:
                 continue
             if not entry.decided:
                 self._catalog.drop_in_doubt(key, entry.epoch)
-            if entry.payload.shard == rows.SHARD_APART:
+            if entry.payload.shard == row_format.SHARD_APART:
                 self._catalog.delete_shard(key + entry.epoch)
             self._superseded.add(entry.epoch)
 

@@ -12,7 +12,7 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol.register import Entry
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog, data_ids
 from node.storage_engine.faults import DriveError
 
@@ -27,7 +27,7 @@ class ScrubOps:
 
     def mark(self, op: drive_ops.SaveScrubState) -> tuple[drive_ops.Reply, bool]:
         self._catalog.scrub = op.state
-        self._catalog.put(rows.ROW_SCRUB, rows.encode(rows.ROW_SCRUB, op.state))
+        self._catalog.put(row_format.ROW_SCRUB, row_format.encode(row_format.ROW_SCRUB, op.state))
         return drive_ops.Done(), False
 
     def page(self, op: drive_ops.Scrub) -> tuple[drive_ops.Reply, bool]:
@@ -35,10 +35,10 @@ class ScrubOps:
         catalog.write_out()
         faults: list[tuple[bytes, bytes, str]] = []
         files: list[tuple[bytes, bytes, bytes, int]] = []
-        start = rows.REGISTER + (op.after + b"\0" if op.after else b"")
+        start = row_format.REGISTER + (op.after + b"\0" if op.after else b"")
         keys = size_bytes = 0
         after = b""
-        for row, value in catalog.engine.scan(start, rows.after(rows.REGISTER)):
+        for row, value in catalog.engine.scan(start, row_format.after(row_format.REGISTER)):
             key = row[1:]
             keys += 1
             size_bytes += len(value)

@@ -20,7 +20,7 @@ from node.protocol import record as rec
 from node.protocol.drive_ops import UsageCounts
 from node.protocol.record import NOTHING, Counted
 from node.protocol.register import Register
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.faults import DriveError
 
@@ -68,15 +68,15 @@ class UsageCounters:
         for row, value in stored:
             try:
                 self._tallies[row[1:]] = list(
-                    msgspec.structs.astuple(rows.decode_usage(row, value))
+                    msgspec.structs.astuple(row_format.decode_usage(row, value))
                 )
             except DriveError:
                 # Differs from any recount, so it is rewritten.
                 self._tallies[row[1:]], corrupt = [-1], True
         try:
-            counted = self._catalog.get(rows.ROW_COUNTED)
+            counted = self._catalog.get(row_format.ROW_COUNTED)
             if counted is not None:
-                self.counted_s = rows.decode_since(rows.ROW_COUNTED, counted)
+                self.counted_s = row_format.decode_since(row_format.ROW_COUNTED, counted)
         except DriveError:
             corrupt = True
         if corrupt:
@@ -99,25 +99,27 @@ class UsageCounters:
     def write(self) -> None:
         """Adds the changed counters to the pending batch."""
         for bucket in self.changed:
-            row = rows.USAGE + bucket
+            row = row_format.USAGE + bucket
             numbers = self._tallies.get(bucket, _NONE)
             if numbers == _NONE:
                 self._tallies.pop(bucket, None)
                 self._catalog.delete(row)
             else:
-                self._catalog.put(row, rows.encode(row, UsageCounts(*numbers)))
+                self._catalog.put(row, row_format.encode(row, UsageCounts(*numbers)))
         self.changed.clear()
 
     def doubt(self) -> None:
         """Marks the counters as unknown until the next recount, because an unreadable row was replaced."""
         self._recount = None
         self.counted_s = 0.0
-        self._catalog.delete(rows.ROW_COUNTED)
+        self._catalog.delete(row_format.ROW_COUNTED)
 
     def complete(self) -> None:
         """Marks the counters as accurate."""
         self.counted_s = self._catalog.wall()
-        self._catalog.put(rows.ROW_COUNTED, rows.encode_since(rows.ROW_COUNTED, self.counted_s))
+        self._catalog.put(
+            row_format.ROW_COUNTED, row_format.encode_since(row_format.ROW_COUNTED, self.counted_s)
+        )
 
     # ---- drive operations ----
     def report(self, op: drive_ops.ReadUsage) -> tuple[drive_ops.Reply, bool]:
@@ -133,8 +135,8 @@ class UsageCounters:
         catalog = self._catalog
         catalog.write_out()
         walk = self._recount = self._recount or _Recount()
-        cursor = catalog.engine.cursor(rows.after(rows.REGISTER))
-        cursor.seek(rows.REGISTER + (walk.after + b"\0" if walk.after else b""))
+        cursor = catalog.engine.cursor(row_format.after(row_format.REGISTER))
+        cursor.seek(row_format.REGISTER + (walk.after + b"\0" if walk.after else b""))
         for _ in range(min(max(op.keys, 1), _MAX_PAGE)):
             item = cursor.item()
             if item is None:
@@ -150,7 +152,7 @@ class UsageCounters:
     def _held(self, row: bytes, value: bytes) -> Counted:
         """Returns a register's usage. A corrupt row counts as nothing; repairing it invalidates the counters."""
         try:
-            entries = rows.decode_register(row, value).entries
+            entries = row_format.decode_register(row, value).entries
             if entries and entries[0].epoch not in self._catalog.in_doubt.get(row[1:], ()):
                 return rec.counted_of(entries[0].record)
         except (DriveError, rec.RecordError, msgspec.MsgspecError):

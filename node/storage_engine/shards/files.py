@@ -27,7 +27,7 @@ from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
 from node.storage_engine.faults import DriveError, of_os_error
-from node.storage_engine.shards.direct import DirectFile
+from node.storage_engine.shards.direct_io import DirectFile
 from node.storage_engine.shards.vectored_io import read_all, write_all
 from node.storage_engine.shards.writeback import start_writing
 from node.storage_engine.worker_handoff import ARENA_SHIFT

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from node.errors import NoSuchKey, NoSuchVersion
 from node.s3.authorization.context import condition_context
-from node.s3.handlers.steps.records import reveal_missing
+from node.s3.handlers.steps.object_records import reveal_missing
 from node.s3.types import Operation, Request
 
 T = TypeVar("T")

@@ -9,7 +9,7 @@ from node.model.objects import MemoryCredit, ObjectReader
 from node.model.versions import VERSION_PREFIX, public_id
 from node.observe.log import get_logger
 from node.protocol.record import Record, split_catalog_key
-from node.quorum.sets import SYSTEM_BUCKET
+from node.quorum.erasure_sets import SYSTEM_BUCKET
 
 
 def log_corrupt(name: bytes, record: Record, error: DataCorrupt) -> None:
@@ -26,7 +26,7 @@ def log_corrupt(name: bytes, record: Record, error: DataCorrupt) -> None:
     )
 
 
-class MonitoredReading:
+class CorruptionReportingReader:
     """Wraps a `Reading` and calls `report` if its data is corrupt."""
 
     def __init__(self, reading: ObjectReader, report: Callable[[DataCorrupt], None]) -> None:

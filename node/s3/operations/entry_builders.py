@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from node.s3.handlers.configuration import Configuration
-from node.s3.types import BodyKind, Handler, Level, Operation, Request
+from node.s3.types import BodyKind, Handler, Operation, Request, ResourceLevel
 
 DEFAULT_POLICY = "DEFAULT"
 ACL_NOTE = "only if Object Ownership enables ACLs; each user is a separate grantee"
@@ -15,7 +15,7 @@ ACL_NOTE = "only if Object Ownership enables ACLs; each user is a separate grant
 def row(
     name: str,
     method: str,
-    level: Level,
+    level: ResourceLevel,
     action: str,
     handler: Handler,
     *,
@@ -64,7 +64,7 @@ def setting(
     return row(
         name,
         method,
-        Level.BUCKET,
+        ResourceLevel.BUCKET,
         action,
         handler,
         query=query,

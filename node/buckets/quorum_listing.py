@@ -8,16 +8,16 @@ from collections.abc import Iterable
 import msgspec
 
 from node.protocol import drive_ops
+from node.quorum.erasure_sets import Cluster, SetMember, SetView, replies
 from node.quorum.fan_out import FanOut
 from node.quorum.latencies import RequestKind
-from node.quorum.sets import Cluster, SetMember, SetView, replies
 
 SCAN_KEY_S = 1e-4  # extra timeout per key of a page, for busy drives
 _FEW_IN_DOUBT = 16
 _TIMES_AGAIN = 3  # retries of drives that lagged behind the others of their node
 
 
-class ScanRound:
+class QuorumPageFetch:
     """Collects one page from each of R drives of a set.
 
     The drives differ only by writes in flight, so one sends its page and the others send theirs only if it differs.

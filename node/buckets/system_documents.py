@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from node.buckets.corruption import log_corrupt
+from node.buckets.corruption_reports import log_corrupt
 from node.errors import DataCorrupt, PreconditionFailed, QuorumLost
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Kind, Part, Record
 from node.quorum.coordinator import Coordinator
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
 from node.quorum.lookup import Lookup
-from node.quorum.sets import SYSTEM_BUCKET, Cluster
 from node.runtime.ports import Rng
 from node.shards import stripes
 from node.shards.inline import inline_bytes

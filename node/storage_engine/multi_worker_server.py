@@ -40,7 +40,7 @@ _STAGES = frozenset(
 )
 
 
-class _Caller:
+class _ClientConnection:
     """The connection of a worker, or of the main process (number 0)."""
 
     def __init__(self, number: int, connection: socket.socket) -> None:
@@ -50,7 +50,7 @@ class _Caller:
         self.sending = threading.Lock()
 
 
-class SharedServer(Server):
+class MultiWorkerServer(Server):
     """Serves one drive to the main process and its workers, until the main process disconnects."""
 
     def __init__(
@@ -63,7 +63,7 @@ class SharedServer(Server):
     ) -> None:
         super().__init__(options, connection, arena, ack_record)
         self._handoff = handoff
-        self._node = _Caller(0, connection)
+        self._node = _ClientConnection(0, connection)
         self._callers = {0: self._node}
         self._arenas: dict[int, memoryview] = {}
         self._checks: dict[
@@ -98,7 +98,7 @@ class SharedServer(Server):
                 waiting.unregister(self._handoff)
             return
         number, arena_bytes = HANDOFF_MESSAGE.unpack(data)
-        caller = _Caller(number, socket.socket(fileno=descriptors[0]))
+        caller = _ClientConnection(number, socket.socket(fileno=descriptors[0]))
         # Without a send timeout, a full socket would block forever.
         bound = struct.pack("ll", 0, int(_SEND_TIMEOUT_S * 1e6))
         caller.connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, bound)
@@ -107,7 +107,7 @@ class SharedServer(Server):
         self._callers[number] = caller
         waiting.register(caller.connection, selectors.EVENT_READ, caller)
 
-    def _receive(self, caller: _Caller) -> bool:
+    def _receive(self, caller: _ClientConnection) -> bool:
         """Handles a caller's frames. Returns False if it has disconnected."""
         try:
             frames = caller.inbox.receive()
@@ -116,7 +116,7 @@ class SharedServer(Server):
         self.take(self._of(caller.number, frames))
         return True
 
-    def _disconnect(self, caller: _Caller) -> None:
+    def _disconnect(self, caller: _ClientConnection) -> None:
         del self._callers[caller.number]
         self._arenas.pop(caller.number, None)
         with caller.sending:

@@ -19,7 +19,7 @@ from node.drives.gate import DriveGate
 from node.errors import ClientError, DriveFailed, TargetFailed
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from node.rpc.client import Peers
+from node.rpc.client import PeerClient
 from node.rpc.methods import Method
 
 
@@ -53,7 +53,7 @@ _hello = msgspec.msgpack.Decoder(Hello)
 class ClusterDriveAccess:
     """Implements `DriveAccess` over the drive gate and the peer connections."""
 
-    def __init__(self, me: str, gate: DriveGate, peers: Peers) -> None:
+    def __init__(self, me: str, gate: DriveGate, peers: PeerClient) -> None:
         self._me = me
         self._gate = gate
         self._peers = peers
@@ -108,7 +108,9 @@ class Handshake:
         """Returns the incompatible peers, with reasons. This node is not ready while there are any."""
         return {peer: found for peer, found in self._differences.items() if found}
 
-    async def shake_hands(self, peer: str, peers: Peers, *, deadline: float) -> tuple[str, ...]:
+    async def shake_hands(
+        self, peer: str, peers: PeerClient, *, deadline: float
+    ) -> tuple[str, ...]:
         """Compares with a peer on each connect, learns of its drive replacements and returns the differences."""
         mine = _encoder.encode(self._hello())
         data = await peers.call(peer, Method.FORMING, mine, deadline=deadline)

@@ -20,7 +20,7 @@ from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Kind
 from node.quorum.batches import call_slots
-from node.quorum.sets import Cluster, SetView
+from node.quorum.erasure_sets import Cluster, SetView
 from node.repair.key_repair import promises_needed
 
 

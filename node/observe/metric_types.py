@@ -143,7 +143,7 @@ class Gauges(Family[ValueCell]):
         yield family
 
 
-class Computed(Collector):
+class ComputedGauge(Collector):
     """A gauge that calls `read` at each scrape to get its (label values, value) pairs."""
 
     def __init__(

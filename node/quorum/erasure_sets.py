@@ -28,7 +28,7 @@ from node.protocol import record as records
 from node.quorum import messages
 from node.quorum.latencies import LatencyTracker
 from node.quorum.local_member import LocalMember
-from node.rpc.client import Peers
+from node.rpc.client import PeerClient
 from node.rpc.methods import Method
 from node.runtime.ports import Clock
 
@@ -140,7 +140,7 @@ class Cluster:
         self,
         topology: Topology,
         member: LocalMember,
-        peers: Peers,
+        peers: PeerClient,
         membership: Membership,
         clock: Clock,
         local: LocalState,
@@ -352,7 +352,7 @@ class Cluster:
         self, member: SetMember, key: bytes, lock: bytes, *, epochs: bool = True, deadline: float
     ) -> asyncio.Future[bytes]:
         """Sends PREPARE and returns an encoded Prepared. `epochs`: also read the highest epochs."""
-        ask = messages.Prepare(lock, key, member.drives if epochs else ())
+        ask = messages.PrepareRequest(lock, key, member.drives if epochs else ())
         if member.node == self.me:
             return self.member.prepare(ask, deadline=deadline)
         return self.peers.call(member.node, Method.PREPARE, messages.encode(ask), deadline=deadline)
@@ -378,7 +378,11 @@ class Cluster:
         )
 
     def finish(
-        self, members: Iterable[SetMember], notification: messages.Finish, *, deadline: float
+        self,
+        members: Iterable[SetMember],
+        notification: messages.CommitNotification,
+        *,
+        deadline: float,
     ) -> None:
         """Sends the commit notification and lock release to each member, addressed to its own drives."""
         for member in members:

@@ -2,7 +2,7 @@
 
 Webhook notifications and replication have independent outboxes. Each node owns a number of system documents in
 each. Events that arrive during a document write are batched into the next one. A document takes events until it is
-full, or delivered and deleted (node.object_jobs.delivery). If all are full, `add` fails, so no acknowledged event
+full, or delivered and deleted (node.object_jobs.event_delivery). If all are full, `add` fails, so no acknowledged event
 is lost. A write whose outcome the client never learned may have no event.
 """
 
@@ -13,11 +13,11 @@ from collections.abc import Sequence
 
 import msgspec
 
-from node.buckets.documents import DocumentConflict, Documents
+from node.buckets.system_documents import DocumentConflict, Documents
 from node.errors import DeadlineExceeded, HoldfastError, Shed, Unavailable
 from node.limits import EVENTS_DOCUMENT_BYTES, EVENTS_DOCUMENTS, EVENTS_TRIES, EVENTS_WRITE_S
 from node.model.notifications import Event
-from node.quorum.sets import Cluster
+from node.quorum.erasure_sets import Cluster
 from node.runtime.ports import Rng
 
 EVENTS = "events/"  # for webhooks

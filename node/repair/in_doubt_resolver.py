@@ -17,9 +17,9 @@ from node.errors import HoldfastError
 from node.limits import REPAIR_CONCURRENCY, RESOLVE_AFTER_S
 from node.observe.metrics.repair import RepairMetrics
 from node.protocol import drive_ops
-from node.quorum.sets import Cluster, SetView
+from node.quorum.erasure_sets import Cluster, SetView
 from node.repair.key_repair import KeyRepairer
-from node.repair.pending import PendingQueue, QueuePage
+from node.repair.work_assignment import PendingQueue, QueuePage
 
 RESOLVE_DEADLINE_S = 10.0  # per key
 
@@ -35,7 +35,7 @@ class ResolverStatus:
     last_error: str = ""
 
 
-class Resolver:
+class InDoubtResolver:
     """Resolves this node's share of the in-doubt writes."""
 
     def __init__(

@@ -7,7 +7,7 @@ from urllib.parse import parse_qsl
 
 from node import limits
 from node.s3.handlers.configuration import TAGGING, tag_elements, tagging_text, tags_of
-from node.s3.messages import documents, grammar
+from node.s3.messages import grammar, xml_bodies
 from node.s3.messages import headers as wire
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import fields
@@ -20,7 +20,7 @@ def _kept(text: str | None) -> dict[str, str]:
     """Parses the bucket's stored tags."""
     if not text:
         return {}
-    return tags_of(documents.parse(text.encode(), TAGGING.root), limits.MAX_BUCKET_TAGS)
+    return tags_of(xml_bodies.parse(text.encode(), TAGGING.root), limits.MAX_BUCKET_TAGS)
 
 
 async def list_tags(request: Request) -> Reply:

@@ -10,7 +10,7 @@ from node.migration.source_listing import time_ns
 from node.migration.source_parts import part_count
 from node.migration.source_versions import SourceVersion
 from node.model.checksums import ALGORITHMS, COMPOSITE
-from node.model.cold import STANDARD
+from node.model.cold_storage import STANDARD
 from node.model.encryption import KEY_ID, METHOD, Encryption, Method, key_name
 from node.model.protection import UNPROTECTED, Mode, Protection, protection_annotations
 from node.protocol import epoch as ep

@@ -18,14 +18,14 @@ from iam.foreign_policies import bucket_policy
 from iam.model import Directory
 from node.errors import ClientError
 from node.model.encryption import key_name
-from node.s3.messages import documents, grammar
+from node.s3.messages import grammar, xml_bodies
 
 # Performs an S3 operation, such as PutBucketCors, with a document on the bucket being configured.
 Put = Callable[[str, bytes], Awaitable[object]]
 
 
 @dataclass(frozen=True, slots=True)
-class Setting:
+class SettingKind:
     """One kind of bucket configuration.
 
     `name` is what an operator passes to accept its loss. `query` is its S3 subresource, `root` the root element of its
@@ -41,7 +41,7 @@ class Setting:
     sign: str
 
 
-VERSIONING = Setting(
+VERSIONING = SettingKind(
     "versioning",
     "versioning",
     "versioning",
@@ -49,7 +49,7 @@ VERSIONING = Setting(
     "VersioningConfiguration",
     "Status",
 )
-OBJECT_LOCK = Setting(
+OBJECT_LOCK = SettingKind(
     "object-lock",
     "object lock",
     "object-lock",
@@ -57,7 +57,7 @@ OBJECT_LOCK = Setting(
     "ObjectLockConfiguration",
     "ObjectLockEnabled",
 )
-PUBLIC_ACCESS_BLOCK = Setting(
+PUBLIC_ACCESS_BLOCK = SettingKind(
     "public-access-block",
     "public access block",
     "publicAccessBlock",
@@ -65,7 +65,7 @@ PUBLIC_ACCESS_BLOCK = Setting(
     "PublicAccessBlockConfiguration",
     "*",
 )
-OWNERSHIP = Setting(
+OWNERSHIP = SettingKind(
     "ownership-controls",
     "ownership controls",
     "ownershipControls",
@@ -73,7 +73,7 @@ OWNERSHIP = Setting(
     "OwnershipControls",
     "Rule/ObjectOwnership",
 )
-LIFECYCLE = Setting(
+LIFECYCLE = SettingKind(
     "lifecycle",
     "lifecycle",
     "lifecycle",
@@ -81,9 +81,9 @@ LIFECYCLE = Setting(
     "LifecycleConfiguration",
     "Rule",
 )
-CORS = Setting("cors", "CORS", "cors", "PutBucketCors", "CORSConfiguration", "CORSRule")
-TAGS = Setting("tags", "tags", "tagging", "PutBucketTagging", "Tagging", "TagSet/Tag")
-ENCRYPTION = Setting(
+CORS = SettingKind("cors", "CORS", "cors", "PutBucketCors", "CORSConfiguration", "CORSRule")
+TAGS = SettingKind("tags", "tags", "tagging", "PutBucketTagging", "Tagging", "TagSet/Tag")
+ENCRYPTION = SettingKind(
     "encryption",
     "default encryption",
     "encryption",
@@ -91,7 +91,7 @@ ENCRYPTION = Setting(
     "ServerSideEncryptionConfiguration",
     "Rule/*/SSEAlgorithm",
 )
-NOTIFICATIONS = Setting(
+NOTIFICATIONS = SettingKind(
     "notifications",
     "notifications",
     "notification",
@@ -99,8 +99,10 @@ NOTIFICATIONS = Setting(
     "NotificationConfiguration",
     "*",
 )
-WEBSITE = Setting("website", "website", "website", "PutBucketWebsite", "WebsiteConfiguration", "*")
-PAYMENT = Setting(
+WEBSITE = SettingKind(
+    "website", "website", "website", "PutBucketWebsite", "WebsiteConfiguration", "*"
+)
+PAYMENT = SettingKind(
     "requester-pays",
     "Requester Pays",
     "requestPayment",
@@ -108,14 +110,14 @@ PAYMENT = Setting(
     "RequestPaymentConfiguration",
     "Payer[.='Requester']",
 )
-POLICY = Setting("policy", "policy", "policy", "PutBucketPolicy", "", "")
-REPLICATION = Setting(
+POLICY = SettingKind("policy", "policy", "policy", "PutBucketPolicy", "", "")
+REPLICATION = SettingKind(
     "replication", "replication", "replication", "", "ReplicationConfiguration", "Rule"
 )
-ACCESS_LOG = Setting(
+ACCESS_LOG = SettingKind(
     "access-log", "access log", "logging", "", "BucketLoggingStatus", "LoggingEnabled"
 )
-INVENTORY = Setting(
+INVENTORY = SettingKind(
     "inventory",
     "inventories",
     "inventory",
@@ -123,7 +125,7 @@ INVENTORY = Setting(
     "ListInventoryConfigurationsResult",
     "InventoryConfiguration",
 )
-ACL = Setting(
+ACL = SettingKind(
     "acl", "access control list", "acl", "", "AccessControlPolicy", "AccessControlList/Grant"
 )
 
@@ -139,7 +141,7 @@ CRITICAL = frozenset({VERSIONING.name, OBJECT_LOCK.name, ENCRYPTION.name})
 
 
 @dataclass(frozen=True, slots=True)
-class Loss:
+class UnsupportedSetting:
     """A setting, or a part of one, that is not carried over. `name` is one of LOSS_NAMES."""
 
     name: str
@@ -150,8 +152,8 @@ class Loss:
         return f"{self.title}: {self.reason}"
 
 
-def loss(setting: Setting, reason: object) -> Loss:
-    return Loss(setting.name, setting.title, str(reason))
+def loss(setting: SettingKind, reason: object) -> UnsupportedSetting:
+    return UnsupportedSetting(setting.name, setting.title, str(reason))
 
 
 def parse(data: bytes) -> Element:
@@ -159,13 +161,13 @@ def parse(data: bytes) -> Element:
     try:
         root: Element = fromstring(data)
     except (ParseError, ValueError):  # ValueError: entities, or an unknown encoding
-        raise documents.malformed("the document is not well-formed XML") from None
+        raise xml_bodies.malformed("the document is not well-formed XML") from None
     for element in root.iter():
-        element.tag = documents.local(element.tag)
+        element.tag = xml_bodies.local(element.tag)
     return root
 
 
-def configures(setting: Setting, root: Element) -> bool:
+def configures(setting: SettingKind, root: Element) -> bool:
     """Returns whether the document sets anything. Servers also answer with empty documents."""
     if setting is ACL:
         # Garage names no owner, and lists the permissions of its access keys as grants.
@@ -182,7 +184,7 @@ def configures(setting: Setting, root: Element) -> bool:
     )
 
 
-async def apply(setting: Setting, root: Element, put: Put) -> list[Loss]:
+async def apply(setting: SettingKind, root: Element, put: Put) -> list[UnsupportedSetting]:
     """Applies as much of an XML document as possible and returns the rest. Raises AuthError."""
     if not setting.operation:
         return [loss(setting, "must be configured again on this cluster")]
@@ -201,7 +203,7 @@ async def apply(setting: Setting, root: Element, put: Put) -> list[Loss]:
 
 async def apply_policy(
     text: bytes, put: Put, bucket: str, into: str, *, of_minio: bool
-) -> list[Loss]:
+) -> list[UnsupportedSetting]:
     """Applies the policy of `bucket` to the bucket `into` and returns what is lost. Raises AuthError."""
     lost: tuple[str, ...] = ()
     try:
@@ -215,7 +217,7 @@ async def apply_policy(
     return [loss(POLICY, line) for line in lost]
 
 
-async def _apply_versioning(root: Element, put: Put) -> list[Loss]:
+async def _apply_versioning(root: Element, put: Put) -> list[UnsupportedSetting]:
     """Applies the status separately, so that an unsupported extension cannot prevent versioning."""
     await put(VERSIONING.operation, _text(VERSIONING, root.findall("Status")))
     losses = []
@@ -224,10 +226,10 @@ async def _apply_versioning(root: Element, put: Put) -> list[Loss]:
         excluded.append("folder objects")
     if excluded:
         reason = f"versioning in Holdfast also applies to {', '.join(excluded)}"
-        losses.append(Loss(EXCLUSIONS, "versioning exclusions", reason))
+        losses.append(UnsupportedSetting(EXCLUSIONS, "versioning exclusions", reason))
     if "Enabled" in (root.findtext("MfaDelete"), root.findtext("MFADelete")):
         losses.append(
-            Loss(
+            UnsupportedSetting(
                 MFA_DELETE,
                 "MFA delete",
                 "Holdfast does not require an MFA code to delete a version",
@@ -236,7 +238,7 @@ async def _apply_versioning(root: Element, put: Put) -> list[Loss]:
     return losses
 
 
-async def _apply_rules(setting: Setting, root: Element, put: Put) -> list[Loss]:
+async def _apply_rules(setting: SettingKind, root: Element, put: Put) -> list[UnsupportedSetting]:
     """Applies the rules that are valid here, so that one unsupported rule does not cost the others."""
     rules = [rule for rule in root if rule.tag != "ExpiryUpdatedAt"]  # MinIO's bookkeeping
     try:
@@ -269,7 +271,7 @@ def _map_key(root: Element) -> None:
             master_keys.create(Directory(), key.text, b"")  # validates the name
 
 
-def _text(setting: Setting, children: list[Element]) -> bytes:
+def _text(setting: SettingKind, children: list[Element]) -> bytes:
     root = Element(setting.root)
     root.extend(children)
     return grammar.text_of(root).encode()

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from erasure.geometry import MAX_SET_DRIVES
 from node.config.settings import ConfiguredPool, Settings
-from node.drives.format import Format, FormatError, Pool, State, decode_format, needed_version
+from node.drives.format import Format, FormatError, Pool, PoolState, decode_format, needed_version
 from node.errors import DriveFailed, HoldfastError
 from node.protocol.drive_ops import DriveFault
 
@@ -21,7 +21,7 @@ Answer = bytes | HoldfastError
 """format.json of a drive, b"" when it is empty, or why there is none."""
 
 
-class Kind(enum.StrEnum):
+class DriveClass(enum.StrEnum):
     OURS = "ours"
     EMPTY = "empty"
     FOREIGN = "foreign"  # belongs to another cluster or slot, or holds other data
@@ -35,7 +35,7 @@ class DriveProbe:
     node: str
     drive: int
     path: str
-    kind: Kind
+    kind: DriveClass
     reason: str = ""
     format: Format | None = None
 
@@ -46,7 +46,7 @@ class DriveProbe:
         An unresponsive drive keeps its id so that it can be found again or replaced. This is safe because a drive
         rejects operations addressed to another id.
         """
-        return self.kind in (Kind.EMPTY, Kind.FOREIGN)
+        return self.kind in (DriveClass.EMPTY, DriveClass.FOREIGN)
 
     def __str__(self) -> str:
         return f"{self.node}{self.path}: {self.reason or self.kind}"
@@ -59,12 +59,12 @@ class ProbeSummary:
     findings: tuple[DriveProbe, ...]
     cluster: Format | None
 
-    def of_kind(self, kind: Kind) -> tuple[DriveProbe, ...]:
+    def of_kind(self, kind: DriveClass) -> tuple[DriveProbe, ...]:
         return tuple(finding for finding in self.findings if finding.kind is kind)
 
     @property
     def formed(self) -> bool:
-        return self.cluster is not None and self.cluster.state is State.FORMED
+        return self.cluster is not None and self.cluster.state is PoolState.FORMED
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -206,7 +206,7 @@ def _nodes_differ(stored: tuple[str, ...], listed: tuple[str, ...]) -> str:
 
 
 def _parse_response(place: ListedDrive, answer: Answer) -> DriveProbe:
-    def found(kind: Kind, reason: str = "", value: Format | None = None) -> DriveProbe:
+    def found(kind: DriveClass, reason: str = "", value: Format | None = None) -> DriveProbe:
         return DriveProbe(
             node=place.node,
             drive=place.drive,
@@ -218,21 +218,21 @@ def _parse_response(place: ListedDrive, answer: Answer) -> DriveProbe:
 
     if isinstance(answer, DriveFailed) and answer.fault == DriveFault.FOREIGN:
         return found(
-            Kind.FOREIGN,
+            DriveClass.FOREIGN,
             f"contains data that does not belong to Holdfast ({answer.detail}): use an empty directory",
         )
     if isinstance(answer, DriveFailed) and answer.fault == DriveFault.NOT_FOUND:
         return found(
-            Kind.SILENT, "no such directory: mount the drive there, or create the directory"
+            DriveClass.SILENT, "no such directory: mount the drive there, or create the directory"
         )
     if isinstance(answer, HoldfastError):
-        return found(Kind.SILENT, f"does not respond ({answer or type(answer).__name__})")
+        return found(DriveClass.SILENT, f"does not respond ({answer or type(answer).__name__})")
     if not answer:
-        return found(Kind.EMPTY, "is empty")
+        return found(DriveClass.EMPTY, "is empty")
     try:
-        return found(Kind.OURS, "", decode_format(answer))
+        return found(DriveClass.OURS, "", decode_format(answer))
     except FormatError as error:
-        return found(Kind.FOREIGN, str(error))
+        return found(DriveClass.FOREIGN, str(error))
 
 
 def _majority(findings: Sequence[DriveProbe]) -> str | None:
@@ -266,7 +266,7 @@ def _check_membership(
             f"{finding.drive + 1} of {finding.node}: mount it at its original path",
         )
     if not cluster.has(value.node, value.drive):
-        if value.state is State.FORMING:
+        if value.state is PoolState.FORMING:
             return finding  # belongs to a pool that is joining the cluster
         return _foreign(finding, "belongs to a pool or node that was removed from the cluster")
     if cluster.drive_at(value.node, value.drive) != value.drive_id:
@@ -279,5 +279,9 @@ def _check_membership(
 
 def _foreign(finding: DriveProbe, reason: str) -> DriveProbe:
     return DriveProbe(
-        node=finding.node, drive=finding.drive, path=finding.path, kind=Kind.FOREIGN, reason=reason
+        node=finding.node,
+        drive=finding.drive,
+        path=finding.path,
+        kind=DriveClass.FOREIGN,
+        reason=reason,
     )

@@ -18,16 +18,16 @@ ARENA_SHARE = 0.375  # the maximum share of the limit for all arenas
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MemoryPlan:
+class MemoryBudget:
     """The memory budget of each process that serves clients."""
 
     arena_bytes: int
     request_bytes: int
 
 
-def divide(limit_bytes: int, workers: int = 1) -> MemoryPlan:
+def divide(limit_bytes: int, workers: int = 1) -> MemoryBudget:
     """Divides a limit of at least MIN_MEMORY_BYTES."""
     processes = 1 if workers == 1 else workers + 1
     arena = min(ARENA_BYTES, int(limit_bytes * ARENA_SHARE / processes) // MIB * MIB)
     left = limit_bytes - PROCESS_BYTES - (processes - 1) * WORKER_BYTES - processes * arena
-    return MemoryPlan(arena_bytes=arena, request_bytes=left // workers)
+    return MemoryBudget(arena_bytes=arena, request_bytes=left // workers)

@@ -9,11 +9,11 @@ from node.config import text_files
 from node.config.options import BY_NAME, RemoteTargetConfig
 from node.limits import REMOTE_CREDENTIALS_S
 from node.observe.log import Log
-from node.runtime.files import AsyncFileReader
+from node.runtime.file_reader import AsyncFileReader
 from node.runtime.ports import Clock
 
 
-class TargetFile:
+class CredentialReloader:
     """The last valid content of the file. A file that is missing or half written changes nothing."""
 
     def __init__(self, path: str, clock: Clock, log: Log) -> None:

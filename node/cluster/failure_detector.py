@@ -26,7 +26,7 @@ _WEIGHT = 0.1  # of the newest gap in the running mean and deviation
 _DEVIATIONS = 4.0
 
 
-class Status(enum.StrEnum):
+class PeerStatus(enum.StrEnum):
     UNKNOWN = "unknown"
     UP = "up"
     SUSPECT = "suspect"
@@ -61,7 +61,7 @@ class FailureDetector:
     )
 
     def __init__(self, rules: DetectorRules, now: float) -> None:
-        self.status = Status.UNKNOWN
+        self.status = PeerStatus.UNKNOWN
         self.lag_s = 0.0
         self._rules = rules
         self.life_at = now  # last activity; has no effect while the peer is DEAD
@@ -71,9 +71,9 @@ class FailureDetector:
         self._unseen_s = 0.0  # how long the peer reports not having seen this node
         self._talking_since = now
 
-    def beat(self, now: float, lag_s: float, unseen_s: float | None) -> Status:
+    def beat(self, now: float, lag_s: float, unseen_s: float | None) -> PeerStatus:
         """Records a heartbeat. `unseen_s` is the time since the peer last saw this node, or None if it never did."""
-        if self._last_beat_at is not None and self.status is not Status.DEAD:
+        if self._last_beat_at is not None and self.status is not PeerStatus.DEAD:
             gap_s = now - self._last_beat_at
             self._deviation_s += _WEIGHT * (abs(gap_s - self._mean_s) - self._deviation_s)
             self._mean_s += _WEIGHT * (gap_s - self._mean_s)
@@ -92,34 +92,34 @@ class FailureDetector:
         if seconds >= self._rules.suspect_s:
             self._talking_since = now
 
-    def verdict(self, now: float) -> Status:
+    def verdict(self, now: float) -> PeerStatus:
         """Returns the current status. Call it every 100 ms."""
-        if self.status in (Status.UP, Status.SUSPECT):
+        if self.status in (PeerStatus.UP, PeerStatus.SUSPECT):
             self.status = self._evaluate(now)
         return self.status
 
     def suspicion(self, now: float) -> float:
         """Returns a value from 0 (just seen) to 1 (offline)."""
-        if self.status is Status.UNKNOWN:
+        if self.status is PeerStatus.UNKNOWN:
             return 1.0
-        if self.status is Status.DEAD:
+        if self.status is PeerStatus.DEAD:
             return 1.0
         silence = (now - self.life_at) / self._dead_after_s()
         return min(1.0, max(silence, self.lag_s / self._rules.max_lag_s))
 
-    def _evaluate(self, now: float) -> Status:
+    def _evaluate(self, now: float) -> PeerStatus:
         rules = self._rules
         silence_s = now - self.life_at
         if max(silence_s, self.lag_s, self._unseen_s) < rules.suspect_s:
-            return Status.UP  # fast path: no timeout below is shorter
+            return PeerStatus.UP  # fast path: no timeout below is shorter
         dead_s = self._dead_after_s()
         one_way_s = self._unseen_s if now - self._talking_since > rules.dead_cap_s else 0.0
         if silence_s >= dead_s or self.lag_s >= rules.max_lag_s or one_way_s > dead_s:
-            return Status.DEAD
+            return PeerStatus.DEAD
         suspect_s = self._suspect_after_s()
         if silence_s >= suspect_s or self.lag_s >= rules.suspect_s or one_way_s > suspect_s:
-            return Status.SUSPECT
-        return Status.UP
+            return PeerStatus.SUSPECT
+        return PeerStatus.UP
 
     def _expected_gap_s(self) -> float:
         return self._mean_s + _DEVIATIONS * self._deviation_s

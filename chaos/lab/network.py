@@ -27,7 +27,7 @@ def _port(host: int | str) -> str:
     return "client" if host == "client" else f"n{host}"
 
 
-class Fabric:
+class LabNetwork:
     """The network of one laboratory. A host is a node number, from 1, or "client"."""
 
     def __init__(self, context: LabContext) -> None:

@@ -2,7 +2,7 @@
 
 Drives count references to a shard file, so either record can be deleted first. Inline shards have no file to share
 and are sent with the new record. A drive without the data cannot accept the record; if too many drives are in that
-state, the data is repaired first (node.repair.parts).
+state, the data is repaired first (node.repair.multipart_repair).
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from node.protocol.record import Kind, Record
 from node.quorum.lookup import Lookup, LookupResult
-from node.repair.parts import PartRepairer
+from node.repair.multipart_repair import PartRepairer
 from node.shards import stripes
 from node.shards.inline import inline_bytes
 
@@ -19,7 +19,7 @@ Shards = Mapping[int, bytes]
 Commit = Callable[[Shards | None], Awaitable[Record]]
 
 
-class SharedDataWriter:
+class MetadataCommitter:
     def __init__(self, lookup: Lookup, part_repairer: PartRepairer) -> None:
         self._lookup = lookup
         self._part_repairer = part_repairer

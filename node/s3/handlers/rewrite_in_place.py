@@ -14,7 +14,7 @@ from dataclasses import replace
 from iam.model import canonical_id
 from node.buckets.encryption import check_customer_key
 from node.errors import CodedError, PreconditionFailed
-from node.model import cold
+from node.model import cold_storage
 from node.model.encryption import CONTEXT, KEY_ID, METHOD, Method
 from node.model.grants import ACL, grants_of
 from node.model.objects import NO_CONDITIONS, Conditions, MetadataEdit, NewObject
@@ -38,7 +38,7 @@ async def headers_for(
     check_customer_key(source, b"")
     path = codec.percent_encode(f"/{request.bucket}/{request.key}")
     headers = {
-        **cold.own_headers(source),
+        **cold_storage.own_headers(source),
         **{f"x-amz-meta-{name}": value for name, value in _metadata(source, edit).items()},
         **_encryption(source),
         **await _protection(request, source),
@@ -59,7 +59,7 @@ async def rewrite(request: Request, source: Record, version: str) -> Record:
     bucket, key = request.bucket, request.key
     given = await new_object(request)
     headers = given.headers
-    if CLASS_HEADER in source.headers and cold.location_of(source) is None:
+    if CLASS_HEADER in source.headers and cold_storage.location_of(source) is None:
         headers = {**headers, CLASS_HEADER: source.headers[CLASS_HEADER]}
     # The stored ACL is kept even while ACLs are disabled, because enabling them brings it back into force.
     system = {name: value for name, value in given.system.items() if name != ACL}
@@ -93,11 +93,11 @@ async def rewrite(request: Request, source: Record, version: str) -> Record:
 
 def check_storage_class(source: Record) -> None:
     """Raises StorageClassNotKept for an object that a lifecycle rule has transitioned: no write can keep its class."""
-    if cold.location_of(source) is not None:
+    if cold_storage.location_of(source) is not None:
         raise CodedError(
             "StorageClassNotKept",
-            f"The object is in the storage class {cold.storage_class(source)}. "
-            f"Its copy will be in {cold.STANDARD} until a lifecycle rule transitions it again.",
+            f"The object is in the storage class {cold_storage.storage_class(source)}. "
+            f"Its copy will be in {cold_storage.STANDARD} until a lifecycle rule transitions it again.",
         )
 
 

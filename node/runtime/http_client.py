@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.errors import Unavailable
-from node.runtime.downloads import DownloadClient
+from node.runtime.keepalive_http_client import DownloadClient
 
 if TYPE_CHECKING:
     import httpx

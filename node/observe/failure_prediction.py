@@ -34,7 +34,7 @@ HYSTERESIS = 0.6  # hysteresis: a step is left at this fraction of its threshold
 FASTEST_S = 1e-5
 
 
-class Avoidance(enum.IntEnum):
+class AvoidanceLevel(enum.IntEnum):
     """How strongly requests avoid a drive or peer. The values are exported as a metric."""
 
     PREFERRED = 0
@@ -56,7 +56,7 @@ class MemberCondition:
     errors: float = 0.0
     out: bool | None = None  # None until first reported
     warned: bool = False  # SMART predicts a failure
-    step: Avoidance = Avoidance.PREFERRED
+    step: AvoidanceLevel = AvoidanceLevel.PREFERRED
     failing: bool = False
 
     @property
@@ -131,7 +131,7 @@ class ConditionGroup:
         for name, member in self.members.items():
             if member.failing:
                 notices.append(f"{name} is likely to fail soon: {member.reason}")
-            elif Avoidance.PREFERRED < member.step < Avoidance.OUT:
+            elif AvoidanceLevel.PREFERRED < member.step < AvoidanceLevel.OUT:
                 notices.append(f"{name} is being avoided: {member.reason}")
         return notices
 
@@ -165,15 +165,18 @@ def _learn(member: MemberCondition, distance: float) -> None:
 
 
 def _evaluate(member: MemberCondition) -> None:
-    ease = {step: HYSTERESIS if member.step >= step else 1.0 for step in Avoidance}
+    ease = {step: HYSTERESIS if member.step >= step else 1.0 for step in AvoidanceLevel}
     if member.out:
-        member.step = Avoidance.OUT
-    elif member.level >= AVOID_WRITES_AT * ease[Avoidance.AVOIDED_FOR_WRITES]:
-        member.step = Avoidance.AVOIDED_FOR_WRITES
-    elif member.level >= AVOID_READS_AT * ease[Avoidance.AVOIDED_FOR_READS] or member.errors >= 3.0:
-        member.step = Avoidance.AVOIDED_FOR_READS
+        member.step = AvoidanceLevel.OUT
+    elif member.level >= AVOID_WRITES_AT * ease[AvoidanceLevel.AVOIDED_FOR_WRITES]:
+        member.step = AvoidanceLevel.AVOIDED_FOR_WRITES
+    elif (
+        member.level >= AVOID_READS_AT * ease[AvoidanceLevel.AVOIDED_FOR_READS]
+        or member.errors >= 3.0
+    ):
+        member.step = AvoidanceLevel.AVOIDED_FOR_READS
     else:
-        member.step = Avoidance.PREFERRED
+        member.step = AvoidanceLevel.PREFERRED
     limit = 0.5 if member.failing else 1.0
     member.failing = (
         member.warned or member.drift >= DRIFT_ALARM * limit or member.errors >= ERROR_ALARM * limit

@@ -17,16 +17,16 @@ from collections.abc import Sized
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from node.buckets import outbox
-from node.buckets.documents import DocumentConflict, Documents
+from node.buckets import event_outbox
 from node.buckets.listing import Lister
+from node.buckets.system_documents import DocumentConflict, Documents
 from node.errors import HoldfastError
 from node.limits import EVENTS_CONCURRENCY, EVENTS_KEEP_S, MAX_EVENTS_BACKOFF_S
 from node.model.notifications import Event
 from node.observe.log import Log
 from node.observe.metrics.buckets import DeliveryMetrics
 from node.protocol import epoch as ep
-from node.quorum.sets import SYSTEM_BUCKET, Cluster
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
 
 EVENTS_IDLE_INTERVAL_S = 60.0  # between polls on a node without targets
 EVENTS_RUN_S = 20.0
@@ -38,7 +38,7 @@ Lane = tuple[str, ...]  # (target,) or (target, bucket, key)
 
 
 @dataclass(frozen=True, slots=True)
-class Failure:
+class DeliveryFailure:
     """A failed delivery. `affects_target` means that the target is failing, not just this event."""
 
     text: str
@@ -53,7 +53,7 @@ class EventSender(Protocol):
         """The targets configured on this node."""
         ...
 
-    async def deliver(self, event: Event) -> Failure | None:
+    async def deliver(self, event: Event) -> DeliveryFailure | None:
         """Sends the event and returns None on success. May be called again for the same event."""
         ...
 
@@ -253,7 +253,9 @@ class Delivery:
                     continue
                 document = await self._documents.read(name, deadline=self._deadline())
                 if document is not None:
-                    looked[name] = _OutboxDocument(document.version, outbox.decode(document.data))
+                    looked[name] = _OutboxDocument(
+                        document.version, event_outbox.decode(document.data)
+                    )
 
         async with asyncio.TaskGroup() as group:
             for _ in range(min(EVENTS_CONCURRENCY, len(found))):
@@ -270,7 +272,10 @@ class Delivery:
             try:
                 if left:
                     await self._documents.write(
-                        name, outbox.encode(left), expected=held.version, deadline=self._deadline()
+                        name,
+                        event_outbox.encode(left),
+                        expected=held.version,
+                        deadline=self._deadline(),
                     )
                 else:
                     await self._documents.delete(

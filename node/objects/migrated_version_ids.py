@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from node.buckets.listing import Lister
 from node.model.versions import mark_in, source_mark
-from node.quorum.sets import SYSTEM_BUCKET
+from node.quorum.erasure_sets import SYSTEM_BUCKET
 
 _CACHED_KEYS = 8  # so that visiting every version of a key does not list the key each time
 _PAGE = 1000
 
 
-class SourceIds:
+class MigratedVersionIndex:
     """Maps source ids to sort keys. `prefix` is the common prefix of one key's noncurrent versions."""
 
     def __init__(self, lister: Lister) -> None:

@@ -17,8 +17,8 @@ from node.limits import PART_REPAIR_CONCURRENCY, SYNC_BUDGET_S
 from node.protocol import drive_ops
 from node.protocol.record import Part, Record
 from node.quorum.commit_attempt import ShardsMissing
+from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.lookup import Lookup
-from node.quorum.sets import Cluster, SetView
 from node.repair.key_repair import KeyRepairer
 
 StoredPart = tuple[bytes, Part]  # (catalog key of the part's record, part)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from node.migration.job import Counters, line
 
 
-class Outcome:
+class KeyOutcome:
     def __init__(self, key: str) -> None:
         self.tally = Counters()
         self.named: list[str] = []

@@ -11,7 +11,7 @@ import enum
 from dataclasses import dataclass
 
 
-class Event(enum.StrEnum):
+class FailureEvent(enum.StrEnum):
     PEER_UNREACHABLE = "peer_unreachable"
     LOCK_TIMEOUT = "lock_timeout"
     DRIVE_CHECK_TIMEOUT = "drive_check_timeout"
@@ -20,11 +20,11 @@ class Event(enum.StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Pattern:
+class CascadePattern:
     """A cascade in which `effect` occurs at most `window_s` after `cause`."""
 
-    cause: Event
-    effect: Event
+    cause: FailureEvent
+    effect: FailureEvent
     window_s: float
 
     @property
@@ -33,24 +33,34 @@ class Pattern:
         return f"{self.cause}_to_{self.effect}"
 
 
-PATTERNS: tuple[Pattern, ...] = (
-    Pattern(cause=Event.PEER_UNREACHABLE, effect=Event.LOCK_TIMEOUT, window_s=30.0),
-    Pattern(cause=Event.PEER_UNREACHABLE, effect=Event.IDENTITY_TIMEOUT, window_s=30.0),
-    Pattern(cause=Event.LOCK_TIMEOUT, effect=Event.DRIVE_CHECK_TIMEOUT, window_s=60.0),
-    Pattern(cause=Event.LOCK_TIMEOUT, effect=Event.UPLOAD_FAILED, window_s=60.0),
-    Pattern(cause=Event.PEER_UNREACHABLE, effect=Event.DRIVE_CHECK_TIMEOUT, window_s=45.0),
+PATTERNS: tuple[CascadePattern, ...] = (
+    CascadePattern(
+        cause=FailureEvent.PEER_UNREACHABLE, effect=FailureEvent.LOCK_TIMEOUT, window_s=30.0
+    ),
+    CascadePattern(
+        cause=FailureEvent.PEER_UNREACHABLE, effect=FailureEvent.IDENTITY_TIMEOUT, window_s=30.0
+    ),
+    CascadePattern(
+        cause=FailureEvent.LOCK_TIMEOUT, effect=FailureEvent.DRIVE_CHECK_TIMEOUT, window_s=60.0
+    ),
+    CascadePattern(
+        cause=FailureEvent.LOCK_TIMEOUT, effect=FailureEvent.UPLOAD_FAILED, window_s=60.0
+    ),
+    CascadePattern(
+        cause=FailureEvent.PEER_UNREACHABLE, effect=FailureEvent.DRIVE_CHECK_TIMEOUT, window_s=45.0
+    ),
 )
 
 
 class Correlator:
     """Matches failure events against the cascade patterns."""
 
-    def __init__(self, patterns: tuple[Pattern, ...] = PATTERNS) -> None:
+    def __init__(self, patterns: tuple[CascadePattern, ...] = PATTERNS) -> None:
         self._patterns = patterns
-        self._last: dict[Event, float] = {}
+        self._last: dict[FailureEvent, float] = {}
         self._until: dict[str, float] = {}
 
-    def note(self, event: Event, now: float) -> tuple[str, ...]:
+    def note(self, event: FailureEvent, now: float) -> tuple[str, ...]:
         """Records an event and returns the patterns that it activated."""
         began = []
         for pattern in self._patterns:

@@ -12,7 +12,7 @@ import os
 from collections.abc import Callable, Iterable
 
 from node.storage_engine import layout
-from node.storage_engine.catalog import log_tail
+from node.storage_engine.catalog import wal_truncation
 from node.storage_engine.faults import DriveError, of_os_error
 from node.storage_engine.shards.verify import check_blocks
 
@@ -24,7 +24,7 @@ def drop_cached(directory: str) -> None:
             if entry.is_file(follow_symlinks=False):
                 _drop_cached(entry.path)
                 if entry.name.endswith(".log") or entry.name.startswith("MANIFEST-"):
-                    log_tail.truncate_unwritten(entry.path)
+                    wal_truncation.truncate_unwritten(entry.path)
     except FileNotFoundError:
         return  # opening the catalog reports this
     except OSError as error:

@@ -16,14 +16,14 @@ from node.drives.gate import DriveGate, DriveState
 from node.errors import HoldfastError
 from node.limits import REPAIR_DEADLINE_S
 from node.protocol import drive_ops
-from node.quorum.sets import Cluster, SetView
+from node.quorum.erasure_sets import Cluster, SetView
 
 REPAIR_PAGE = 1000
 TAKEOVER_DELAY_S = 10.0  # time that each node gets before the next takes over
 
 
 @dataclass(frozen=True, slots=True)
-class _Candidates:
+class _CandidateNodes:
     """The nodes that can repair a given set of missed slots (`able`, in set order).
 
     `there_s` is how long the nodes with those slots have been online, or None if none is.
@@ -44,15 +44,15 @@ class WorkAssignment:
         self._view = view
         self._alive = frozenset(member.node for member in cluster.online_members(view))
         self._rebuilding = cluster.rebuilding_slots(view)
-        self._outlooks: dict[tuple[int, ...], _Candidates] = {}
+        self._outlooks: dict[tuple[int, ...], _CandidateNodes] = {}
 
-    def candidates(self, missed: tuple[int, ...]) -> _Candidates:
+    def candidates(self, missed: tuple[int, ...]) -> _CandidateNodes:
         known = self._outlooks.get(missed)
         if known is None:
             known = self._outlooks[missed] = self._find_candidates(missed)
         return known
 
-    def _find_candidates(self, missed: tuple[int, ...]) -> _Candidates:
+    def _find_candidates(self, missed: tuple[int, ...]) -> _CandidateNodes:
         view, me, membership = self._view, self._cluster.me, self._cluster.membership
         # A drive that is being rebuilt gets its data from the rebuild. Writes that it misses wait until that ends.
         lacking = set(missed) - self._rebuilding
@@ -63,7 +63,7 @@ class WorkAssignment:
             if member.node in self._alive and not lacking.issuperset(member.slots)
         )
         since_s = [membership.state(node).since_s for node in there - {me}]
-        return _Candidates(able, min(since_s, default=math.inf) if there else None)
+        return _CandidateNodes(able, min(since_s, default=math.inf) if there else None)
 
 
 @dataclass(frozen=True, slots=True)
