@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from iam.model import Account, Directory, MasterKey
+from iam.model import Account, MasterKey
 from iam.sigv4 import RequestParts
 from node.admin_api.models import (
     Alerts,
@@ -51,6 +51,15 @@ class ClusterChanges(Protocol):
     async def rotate_master_key(self, name: str, *, deadline: float) -> MasterKey: ...
 
 
+class ClusterDirectory(Protocol):
+    """The part of the directory that handlers may read. Users and policies are reachable only through authorization."""
+
+    @property
+    def accounts(self) -> tuple[Account, ...]: ...
+    @property
+    def master_keys(self) -> tuple[MasterKey, ...]: ...
+
+
 class Sessions(Protocol):
     """Validates temporary credentials."""
 
@@ -75,7 +84,7 @@ class Identity(Protocol):
     async def authenticate(self, parts: RequestParts, *, deadline: float) -> Authenticated: ...
     async def credential(self, access_key: str, *, deadline: float) -> Credential: ...
     async def log_in(self, access_key: str, secret: str, *, deadline: float) -> Caller: ...
-    async def directory(self, *, deadline: float) -> Directory: ...
+    async def directory(self, *, deadline: float) -> ClusterDirectory: ...
 
 
 class BucketAdmin(Protocol):

@@ -164,7 +164,7 @@ async def test_import_requires_permission_for_each_operation() -> None:
 
 @pytest.mark.parametrize(
     ("archive", "message"),
-    [(ARCHIVE[:-50], "not a complete zip"), (iam_archive(), "no settings of buckets")],
+    [(ARCHIVE[:-50], "not a complete zip"), (iam_archive(), "no bucket settings")],
 )
 async def test_truncated_or_wrong_archive_is_rejected(archive: bytes, message: str) -> None:
     answer = await sent(Console(), archive)

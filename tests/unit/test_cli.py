@@ -5,7 +5,9 @@ from __future__ import annotations
 import http.server
 import json
 import os
+import re
 import shlex
+import socket
 import subprocess
 import sys
 import threading
@@ -92,6 +94,14 @@ def node() -> Iterator[str]:
     server.shutdown()
     thread.join()
     server.server_close()
+
+
+@pytest.fixture
+def refusing_address() -> Iterator[str]:
+    """A port that is bound but not listening, so it refuses connections."""
+    with socket.socket() as holder:
+        holder.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{holder.getsockname()[1]}"
 
 
 def run(*arguments: str, **environment: str) -> Any:
@@ -290,8 +300,8 @@ def test_health_check_queries_the_local_node(node: str) -> None:
     assert "503" in done.stdout
 
 
-def test_health_check_without_a_node_fails() -> None:
-    done = run("healthcheck", HOLDFAST_S3_LISTEN="127.0.0.1:1")
+def test_health_check_without_a_node_fails(refusing_address: str) -> None:
+    done = run("healthcheck", HOLDFAST_S3_LISTEN=refusing_address)
     assert done.exit_code == 1
     assert "no response" in done.stdout
 
@@ -304,7 +314,6 @@ def test_status_shows_node_drive_and_repair_problems(node: str) -> None:
     for text in (
         "ab12",
         "node4:9002 is offline",
-        "dead",
         "fast open",
         "1/2",
         "hung",
@@ -314,6 +323,7 @@ def test_status_shows_node_drive_and_repair_problems(node: str) -> None:
         "kiel",
     ):
         assert text in done.stdout
+    assert re.search(r"^node4:9002 .* offline .*fast open", done.stdout, re.M)
     assert "bulk closed" not in done.stdout
 
 
@@ -586,13 +596,13 @@ def test_api_error_is_reported(node: str) -> None:
     Node.answers = {"/admin/v1/heal": (403, {"code": "AccessDenied", "message": "not yours"})}
     done = run("heal", "status", "--console", node, **ROOT)
     assert isinstance(done.exception, RequestFailed)
-    assert "answered 403 AccessDenied: not yours" in str(done.exception)
+    assert "403 AccessDenied: not yours" in str(done.exception)
     Node.answers = {"/admin/v1/heal": (422, {"detail": "wrong"})}
     assert "422 wrong" in str(run("heal", "status", "--console", node, **ROOT).exception)
 
 
-def test_unreachable_node_error_has_a_remedy() -> None:
-    done = holdfast("status", "--endpoint", "http://127.0.0.1:1", **ROOT)
+def test_unreachable_node_error_has_a_remedy(refusing_address: str) -> None:
+    done = holdfast("status", "--console", f"http://{refusing_address}", **ROOT)
     assert done.returncode == 1
     assert "Check that the node is running" in done.stderr
     assert "Traceback" not in done.stderr
@@ -770,14 +780,14 @@ def test_adding_a_pool_that_lowers_fault_tolerance_needs_a_flag(node: str) -> No
     Node.answers = {"/admin/v1/pools": (200, pools("n5:1"))}
     refused = run("pool", "add", "--console", node, **ROOT)
     assert refused.exit_code == 1 and asked() == ["GET"], "nothing was changed"
-    assert "now tolerates: reads with any 2 nodes" in refused.output
-    assert "writes with 1 drive of a set, but no node" in refused.output
+    assert "now tolerates: any 2 nodes or 8 drives of a set offline for reads" in refused.output
+    assert "1 drive of a set (but no node) offline for writes" in refused.output
     assert "--weaker" in refused.output
     assert run("pool", "add", "--weaker", "--console", node, **ROOT).exit_code == 0
     assert asked() == ["GET", "GET", "POST"]
     Node.answers = {"/admin/v1/pools": (200, pools("n5:1", "n6:1", "n7:1", "n8:1"))}
     taken = run("pool", "add", "--console", node, **ROOT)
-    assert taken.exit_code == 0 and "cluster tolerates: reads with any 2 nodes" in taken.output
+    assert taken.exit_code == 0 and "cluster tolerates: any 2 nodes" in taken.output
 
 
 def test_no_command_takes_a_secret_as_an_argument() -> None:

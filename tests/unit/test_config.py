@@ -89,7 +89,7 @@ def test_the_file_may_be_named_by_the_environment_and_hold_lists(tmp_path: Path)
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ('regoin = "x"', "'regoin'; did you mean region?"),
+        ('regoin = "x"', "'regoin' is unknown: did you mean region?"),
         ("parity = true", "parity must be a string"),
         ("region = ", "cannot be read"),
     ],

@@ -393,6 +393,9 @@ async def test_buckets_show_usage_and_quota(console: Console) -> None:
     url = f"{ADMIN_V1}/buckets/photos/quota"
     answer = await console.signed("PUT", url, limit)
     assert answer.status_code == 200 and answer.json()["quota_objects"] == 7
+    async with asyncio.timeout(10):  # drives count an object when the commit notification arrives
+        while not (await console.store.usage(["photos"], deadline=1e9))["photos"].objects:  # noqa: ASYNC110
+            await asyncio.sleep(0.02)
     [bucket] = (await console.signed("GET", f"{ADMIN_V1}/buckets")).json()["buckets"]
     assert (bucket["objects"], bucket["size_bytes"], bucket["quota_bytes"]) == (1, 5, 1 << 30)
     text = " ".join((await client.get("/buckets")).text.split())

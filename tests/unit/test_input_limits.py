@@ -81,7 +81,7 @@ def test_cli_rejects_oversized_or_truncated_response(
         return client.send_signed(access, url, "GET", "/")[1]
 
     assert read(100, 100) == b"x" * 100
-    with pytest.raises(client.RequestFailed, match="more than 100 bytes"):
+    with pytest.raises(client.RequestFailed, match="limit of 100 bytes"):
         read(101, 101)
     with pytest.raises(client.RequestFailed, match="IncompleteRead"):
         read(100, 60)

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
+from functools import cache
 from typing import Any
 
 import pytest
 
 from node.admin_api import models
 from node.errors import CodedError, Unavailable
+from node.minio_admin import body_encryption
 from node.minio_admin.body_encryption import DecryptionFailed, seal, unseal
 from node.minio_admin.rolling_restart import RollingRestart
 from node.minio_admin.routes import ROUTES
@@ -19,6 +22,14 @@ from tests.fakes.virtual_time import LoopClock
 
 ANN = ("ann", "ann-secret")
 READ = allow("s3:GetObject", resource="arn:aws:s3:::docs/*")
+
+
+@pytest.fixture(scope="module", autouse=True)
+def cache_derived_keys() -> Iterator[None]:
+    """Key derivation is slow, and the client and the server derive the same keys."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(body_encryption, "_begin", cache(body_encryption._begin))  # noqa: SLF001
+        yield
 
 
 async def with_ann(world: MinioAdminServer, **wanted: str) -> None:

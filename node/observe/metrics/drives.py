@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.cascade import Event
-from node.observe.condition import ConditionGroup
-from node.observe.families import (
+from node.observe.cascading_failures import FailureEvent
+from node.observe.failure_prediction import ConditionGroup
+from node.observe.metric_types import (
     CALL_BOUNDS_S,
     Counters,
     Gauges,
@@ -65,13 +65,9 @@ class DriveMetrics:
     def disk_check(self, seconds: float) -> None:
         self.checks.cell().observe(seconds)
 
-    def disk_check_known(self, set_drive: str) -> None:
-        """Starts exporting the drive's timeout counter, at 0."""
-        self._check_timeouts.cell(set_drive)
-
     def disk_check_timeout(self, set_drive: str) -> None:
         self._check_timeouts.cell(set_drive).value += 1.0
-        self._cascades.note(Event.DRIVE_CHECK_TIMEOUT)
+        self._cascades.note(FailureEvent.DRIVE_CHECK_TIMEOUT)
 
     def drive_state(self, drive: str, state: int) -> None:
         self._states.cell(drive).value = float(state)
