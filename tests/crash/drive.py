@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from node.drives.gate import operation_of
-from node.limits import DRIVE_LAZY_SYNC_S, DRIVE_UNLINK_AFTER_S
+from node.limits import DRIVE_LAZY_SYNC_S
 from node.protocol import drive_ops
 from tests.crash.points import Unsynced
 from tests.fakes.memory_drive import Disk, MemoryDrive
@@ -37,22 +37,13 @@ class Watch(Protocol):
     def after(self) -> None: ...
 
 
-class _NoWatch:
-    def before(self, label: str, visible: bool) -> bool:
-        return True
-
-    def after(self) -> None:
-        return None
-
-
 class CrashDrive(MemoryDrive):
+    # Both are set by the drive's node.
+    watch: Watch
+    fate: Callable[[], tuple[Unsynced, random.Random]]
+
     def __init__(self, disk: Disk, arena: memoryview, wall: Callable[[], float]) -> None:
         super().__init__(disk, arena, wall)
-        self.watch: Watch = _NoWatch()
-        self.fate: Callable[[], tuple[Unsynced, random.Random]] = lambda: (
-            Unsynced.LOST,
-            random.Random(0),
-        )
         self._flushing = False
         self._unanswered: list[Callable[[], None]] = []
         self._unreferenced: list[
@@ -96,9 +87,7 @@ class CrashDrive(MemoryDrive):
             self._lazy = asyncio.get_running_loop().call_later(DRIVE_LAZY_SYNC_S, self._flush)
 
     def _flush(self) -> None:
-        if self._lazy is not None:
-            self._lazy.cancel()
-            self._lazy = None
+        self._cancel_lazy_flush()
         if self._flushing or not self.running:
             return
         self._flushing = True
@@ -130,9 +119,7 @@ class CrashDrive(MemoryDrive):
             return
         for answer in answers:
             answer()
-        if unreferenced:
-            self._unlinks.add(unreferenced)()
-            asyncio.get_running_loop().call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._unlink_due)
+        self._unlink_later(unreferenced)
         if self._unanswered:
             self._flush()
         else:
@@ -140,8 +127,7 @@ class CrashDrive(MemoryDrive):
 
     def power_off(self) -> None:
         self.running = False
-        if self._lazy is not None:
-            self._lazy.cancel()
+        self._cancel_lazy_flush()
         unsynced, rng = self.fate()
         engine = self.disk.engine
         match unsynced:

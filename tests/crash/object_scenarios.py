@@ -64,7 +64,7 @@ async def _tagged_seen(world: CrashCluster, at: int) -> tuple[bytes | None, str]
     return data, record.tags.get("a", "")
 
 
-def _object_story(name: str, old: bytes | None, new: bytes | None, act: Step) -> Scenario:
+def _object_scenario(name: str, old: bytes | None, new: bytes | None, act: Step) -> Scenario:
     return Scenario(
         name=name,
         prepare=there(old),
@@ -120,17 +120,17 @@ async def _nothing(world: CrashCluster) -> None:
 _ABSENT = Conditions(if_none_match=("*",))
 _MATCH = Conditions(if_match=(etag_of(SMALL_OLD),))
 OBJECT_SCENARIOS = [
-    _object_story("put-inline", None, SMALL_NEW, _put(SMALL_NEW)),
-    _object_story("put-large", None, LARGE_NEW, _put(LARGE_NEW)),
-    _object_story("overwrite-inline", SMALL_OLD, SMALL_NEW, _put(SMALL_NEW)),
-    _object_story("overwrite-inline-by-large", SMALL_OLD, LARGE_NEW, _put(LARGE_NEW)),
-    _object_story("overwrite-large", LARGE_OLD, LARGE_NEW, _put(LARGE_NEW)),
-    _object_story("overwrite-large-by-inline", LARGE_OLD, SMALL_NEW, _put(SMALL_NEW)),
-    _object_story("delete", SMALL_OLD, None, _delete),
-    _object_story("delete-large", LARGE_OLD, None, _delete),
-    _object_story("delete-absent", None, None, _delete),
-    _object_story("create-if-absent", None, SMALL_NEW, _put(SMALL_NEW, _ABSENT)),
-    _object_story("put-if-match", SMALL_OLD, SMALL_NEW, _put(SMALL_NEW, _MATCH)),
+    _object_scenario("put-inline", None, SMALL_NEW, _put(SMALL_NEW)),
+    _object_scenario("put-large", None, LARGE_NEW, _put(LARGE_NEW)),
+    _object_scenario("overwrite-inline", SMALL_OLD, SMALL_NEW, _put(SMALL_NEW)),
+    _object_scenario("overwrite-inline-by-large", SMALL_OLD, LARGE_NEW, _put(LARGE_NEW)),
+    _object_scenario("overwrite-large", LARGE_OLD, LARGE_NEW, _put(LARGE_NEW)),
+    _object_scenario("overwrite-large-by-inline", LARGE_OLD, SMALL_NEW, _put(SMALL_NEW)),
+    _object_scenario("delete", SMALL_OLD, None, _delete),
+    _object_scenario("delete-large", LARGE_OLD, None, _delete),
+    _object_scenario("delete-absent", None, None, _delete),
+    _object_scenario("create-if-absent", None, SMALL_NEW, _put(SMALL_NEW, _ABSENT)),
+    _object_scenario("put-if-match", SMALL_OLD, SMALL_NEW, _put(SMALL_NEW, _MATCH)),
     Scenario(
         name="tag",
         prepare=there(LARGE_OLD),

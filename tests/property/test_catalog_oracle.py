@@ -60,20 +60,24 @@ class Oracle:
     def __init__(self) -> None:
         self.keys: dict[bytes, Register] = {}
         self.floor = ep.ZERO
-        self.let_go: set[bytes] = (
+        self.superseded: set[bytes] = (
             set()
         )  # accepted and since superseded; remembered until the process ends
 
     def copy(self) -> Oracle:
         other = Oracle()
-        other.keys, other.floor, other.let_go = dict(self.keys), self.floor, set(self.let_go)
+        other.keys, other.floor, other.superseded = (
+            dict(self.keys),
+            self.floor,
+            set(self.superseded),
+        )
         return other
 
     def apply(self, op: drive_ops.DriveOp) -> object:
         before = {e.epoch for e in self.keys.get(op.key, Register()).entries}  # type: ignore[union-attr]
         answer = self._apply(op)
         after = {e.epoch for e in self.keys.get(op.key, Register()).entries}  # type: ignore[union-attr]
-        self.let_go |= before - after
+        self.superseded |= before - after
         return answer
 
     def _apply(self, op: drive_ops.DriveOp) -> object:
@@ -83,7 +87,7 @@ class Oracle:
         match op:
             case drive_ops.Commit():
                 got = rec.decode(op.record)
-                if got.epoch in self.let_go:
+                if got.epoch in self.superseded:
                     return True
                 entry = Entry(got.epoch, False, (op.record, op.shard))
                 state, answer = reg.commit(state, self.floor, got.base, entry)
@@ -153,7 +157,7 @@ class Drive:
         self.engine = Engine(str(self.path / "catalog"))
         self.catalog = Catalog(self.engine, DRIVE, lambda: 1000.0)
         self.keys = KeyOps(self.catalog, FreeSpace(str(self.path), NO_RESERVE))
-        self.verbs: dict[type, Callable[..., tuple[drive_ops.Reply, bool]]] = {
+        self.handlers: dict[type, Callable[..., tuple[drive_ops.Reply, bool]]] = {
             drive_ops.Read: self.keys.read,
             drive_ops.Commit: self.keys.commit,
             drive_ops.Fence: self.keys.fence,
@@ -216,7 +220,7 @@ QUIET = settings(
 def step(one: Drive, oracle: Oracle, op: drive_ops.DriveOp) -> None:
     expected = oracle.apply(op)
     try:
-        reply, _ = one.verbs[type(op)](op)
+        reply, _ = one.handlers[type(op)](op)
     except DriveError:
         assert isinstance(op, drive_ops.Discard | drive_ops.CollectTombstones)
         return
@@ -244,7 +248,7 @@ def test_catalog_behaves_like_the_pure_register(
             if index in reopen:
                 one.catalog.close(clean=True)
                 one.open()
-                oracle.let_go.clear()
+                oracle.superseded.clear()
             assert states(one) == {key: oracle.answer(key) for key in KEYS}
 
 
@@ -355,7 +359,7 @@ def test_file_is_kept_while_a_record_references_it(steps: list[tuple[str, bytes]
                     op = drive_ops.Discard(key, of)
             held = {e.epoch for e in one.catalog.load(key).entries}
             try:
-                one.verbs[type(op)](op)
+                one.handlers[type(op)](op)
             except DriveError:
                 assert what == "discard" or not there
             named = [rec.decode(e.payload.record) for e in one.catalog.load(key).entries]

@@ -75,7 +75,7 @@ class Verdict:
     """The result of a check. `fine` is None if the search was too large."""
 
     fine: bool | None
-    log: tuple[str, ...] = ()
+    explanation: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,7 +22,9 @@ START_S = 1000.0
 # This many handles without time advancing indicate a busy loop.
 SPIN = 3_000_000
 
-_life: contextvars.ContextVar[SimProcess | None] = contextvars.ContextVar("life", default=None)
+_process: contextvars.ContextVar[SimProcess | None] = contextvars.ContextVar(
+    "process", default=None
+)
 
 
 class Deadlock(RuntimeError):
@@ -46,7 +48,7 @@ class SimProcess:
         self.dropped: list[asyncio.Handle] = []
         self.tasks: dict[asyncio.Task[Any], None] = {}
         self.context = contextvars.copy_context()
-        self.context.run(_life.set, self)
+        self.context.run(_process.set, self)
 
     def end(self) -> None:
         """Ends the process immediately."""
@@ -83,7 +85,7 @@ class SimProcess:
 
 def current_process() -> SimProcess | None:
     """Returns the process whose code is running."""
-    return _life.get()
+    return _process.get()
 
 
 class SimTask(asyncio.Task):  # type: ignore[type-arg]
@@ -134,10 +136,10 @@ class SimLoop(asyncio.BaseEventLoop):
     ) -> asyncio.Task[T]:
         if context is None:
             task: asyncio.Task[T] = SimTask(coro, loop=self, name=name)
-            proc = _life.get()
+            proc = _process.get()
         else:
             task = SimTask(coro, loop=self, name=name, context=context)
-            proc = context.get(_life)
+            proc = context.get(_process)
         if proc is not None:
             proc.tasks[task] = None
             task.add_done_callback(proc.tasks.pop)
@@ -184,7 +186,7 @@ class SimLoop(asyncio.BaseEventLoop):
             handle = ready.popleft()
             if handle._cancelled:
                 continue
-            proc = handle._context.get(_life)
+            proc = handle._context.get(_process)
             if proc is None or proc.running:
                 handle._run()
                 count += 1

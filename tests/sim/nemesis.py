@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from tests.sim.drive import SimDrive
     from tests.sim.world import SimulatedCluster
 
-Nemesis = Callable[["Harm"], Awaitable[None]]
+Nemesis = Callable[["FaultInjector"], Awaitable[None]]
 
 
 class FaultInjector:

@@ -360,7 +360,7 @@ class Workload:
             if verdict.fine is None:
                 undetermined += 1
             elif not verdict.fine:
-                self.world.add_anomaly(f"{key}: " + "\n".join(verdict.log))
+                self.world.add_anomaly(f"{key}: " + "\n".join(verdict.explanation))
         return len(self.history), undetermined
 
 
