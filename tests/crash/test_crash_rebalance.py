@@ -109,7 +109,7 @@ def test_history_is_linearizable_during_rebalance(seed: int) -> None:
             last.outcome, last.end = Outcome.DONE, world.clock.monotonic()
             assert (key in keys) == (last.value != 0), "a list shows what a read shows"
             verdict = linearizable([*operations, last])
-            assert verdict.fine, "\n".join(verdict.story)
+            assert verdict.fine, "\n".join(verdict.explanation)
         assert len(clients.history) > 100
 
     simulate(scenario, seed=seed, **TWO_POOLS)
