@@ -6,7 +6,15 @@ from collections.abc import Sequence
 
 from node.errors import HoldfastError
 from node.model.objects import Deletion
-from tests.crash.scenario import KEY, LARGE_OLD, SMALL_OLD, Scenario, Step, observe_object, there
+from tests.crash.scenario import (
+    KEY,
+    LARGE_OLD,
+    SMALL_OLD,
+    Scenario,
+    Step,
+    bucket_with,
+    observe_object,
+)
 from tests.crash.version_scenarios import observe_versions, versions
 from tests.crash.world import COORDINATOR, CrashCluster
 
@@ -52,14 +60,14 @@ async def _newest(world: CrashCluster) -> None:
 BULK_SCENARIOS = [
     Scenario(
         name="delete-many",
-        prepare=_with_others(there(SMALL_OLD)),
+        prepare=_with_others(bucket_with(SMALL_OLD)),
         act=_by_name,
         observe=observe_object,
         states={"old": SMALL_OLD, "new": None},
     ),
     Scenario(
         name="delete-many-large",
-        prepare=_with_others(there(LARGE_OLD)),
+        prepare=_with_others(bucket_with(LARGE_OLD)),
         act=_by_name,
         observe=observe_object,
         states={"old": LARGE_OLD, "new": None},

@@ -21,8 +21,8 @@ from tests.crash.scenario import (
     SMALL_OLD,
     Scenario,
     Step,
+    bucket_with,
     observe_object,
-    there,
 )
 from tests.crash.world import COORDINATOR, OTHER, CrashCluster, retrying
 
@@ -100,7 +100,7 @@ def _half_written(data: bytes, reached: int, nodes: tuple[int, ...]) -> Step:
     """Returns a step that leaves an in-doubt write on `reached` drives of these nodes."""
 
     async def prepare(world: CrashCluster) -> None:
-        await there(SMALL_OLD)(world)
+        await bucket_with(SMALL_OLD)(world)
         await asyncio.sleep(5)
         disks = [disk for disks in world.disks.values() for disk in disks]
         chosen = [disk for node in nodes for disk in world.disks[world.names[node - 1]]][:reached]

@@ -14,9 +14,9 @@ from tests.crash.scenario import (
     SMALL_OLD,
     Scenario,
     Step,
+    bucket_with,
     etag_of,
     observe_object,
-    there,
 )
 from tests.crash.world import COORDINATOR, CrashCluster, retrying
 
@@ -67,7 +67,7 @@ async def _tagged_seen(world: CrashCluster, at: int) -> tuple[bytes | None, str]
 def _object_scenario(name: str, old: bytes | None, new: bytes | None, act: Step) -> Scenario:
     return Scenario(
         name=name,
-        prepare=there(old),
+        prepare=bucket_with(old),
         act=act,
         observe=observe_object,
         states={"old": old, "new": new},
@@ -133,14 +133,14 @@ OBJECT_SCENARIOS = [
     _object_scenario("put-if-match", SMALL_OLD, SMALL_NEW, _put(SMALL_NEW, _MATCH)),
     Scenario(
         name="tag",
-        prepare=there(LARGE_OLD),
+        prepare=bucket_with(LARGE_OLD),
         act=_tag,
         observe=_tagged_seen,
         states={"old": (LARGE_OLD, ""), "new": (LARGE_OLD, "new")},
     ),
     Scenario(
         name="copy",
-        prepare=there(LARGE_NEW, "source"),
+        prepare=bucket_with(LARGE_NEW, "source"),
         act=_copy,
         observe=observe_object,
         states={"old": None, "new": LARGE_NEW},
@@ -157,7 +157,7 @@ BUCKET_SCENARIOS = [
     ),
     Scenario(
         name="delete-bucket",
-        prepare=there(None),
+        prepare=bucket_with(None),
         act=_delete_bucket,
         observe=_bucket_seen,
         states={"old": True, "new": False},

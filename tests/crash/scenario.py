@@ -39,7 +39,7 @@ class Scenario:
     options: Mapping[str, Any] = field(default_factory=dict)  # arguments of the cluster
 
 
-def there(data: bytes | None, key: str = KEY) -> Step:
+def bucket_with(data: bytes | None, key: str = KEY) -> Step:
     async def prepare(world: CrashCluster) -> None:
         await world.bucket()
         if data is not None:

@@ -14,9 +14,9 @@ from tests.crash.scenario import (
     PART_BYTES,
     SMALL_OLD,
     Scenario,
+    bucket_with,
     etag_of,
     observe_object,
-    there,
 )
 from tests.crash.world import COORDINATOR, CrashCluster, retrying
 from tests.fakes.in_process_cluster import content
@@ -25,7 +25,7 @@ PIECES = (content(PART_BYTES, 5), content(3_000, 6))
 
 
 async def _begin_upload(world: CrashCluster) -> None:
-    await there(SMALL_OLD)(world)
+    await bucket_with(SMALL_OLD)(world)
     info = await world.on(4, lambda o, d: o.create_upload("bucket", KEY, NewObject(), deadline=d))
     world.notes["upload"] = info.upload_id
 

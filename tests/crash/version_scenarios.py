@@ -13,15 +13,15 @@ from tests.crash.scenario import (
     SMALL_OLD,
     Scenario,
     Step,
+    bucket_with,
     observe_object,
-    there,
 )
 from tests.crash.world import COORDINATOR, CrashCluster, retrying
 
 
 def versions(*contents: bytes) -> Step:
     async def prepare(world: CrashCluster) -> None:
-        await there(None)(world)
+        await bucket_with(None)(world)
 
         def enable(settings: dict[str, str]) -> None:
             settings["versioning"] = "Enabled"
