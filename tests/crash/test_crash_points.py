@@ -7,12 +7,15 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable
+from dataclasses import replace
 
 import pytest
 
 from tests.crash.points import Point, Restart, Unsynced, Victim, distinct, every, pairs, thinned
 from tests.crash.run import crash, crash_twice, events_of
+from tests.crash.scenario import KEY
 from tests.crash.scenarios import SCENARIOS
+from tests.crash.world import CrashCluster
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -76,10 +79,16 @@ def test_two_power_offs(name: str, seed: int, count: int) -> None:
 
 def test_patched_sizes_take_effect() -> None:
     """Otherwise the "large" scenarios would silently test inline objects or a single stripe."""
+
+    async def check_layout(world: CrashCluster) -> None:
+        record = await world.on(1, lambda o, d: o.head("bucket", KEY, deadline=d))
+        assert not record.inline and record.parts[0].stripe_bytes < record.size
+
+    crash(replace(SCENARIOS["put-large"], last=check_layout), None)
+
+
+def test_main_writes_are_scenarios() -> None:
     assert MAIN_WRITES.issubset(SCENARIOS)
-    for name, stripes in (("put-inline", 0), ("put-large", 2)):
-        labels = [event.label for event in events_of(SCENARIOS[name], Victim.COORDINATOR)]
-        assert labels.count("StageWrite on drive 1") == stripes, labels
 
 
 @pytest.mark.system

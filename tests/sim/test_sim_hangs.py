@@ -55,7 +55,7 @@ class Stage:
 
     def __init__(self, world: SimulatedCluster, found: CallInterceptor) -> None:
         self.world, self.ports = world, found
-        self.rest: Counter[str] = Counter()
+        self.baseline: Counter[str] = Counter()
         self.upload_id = self.etag = ""
 
     async def prepare(self) -> None:
@@ -64,9 +64,9 @@ class Stage:
         await self._fill()
         await world.wait_healthy(60)
         for number in world.boxes:
-            await self.calm(number)
+            await self.quiesce(number)
         await asyncio.sleep(RELEASED_S)
-        self.rest = held(world)
+        self.baseline = held(world)
 
     async def _fill(self) -> None:
         for path, body in (
@@ -81,7 +81,7 @@ class Stage:
         part = (("partNumber", "1"), ("uploadId", self.upload_id))
         self.etag = (await self._request("PUT", "/bucket/small", query=part)).headers["etag"]
 
-    async def calm(self, number: int) -> None:
+    async def quiesce(self, number: int) -> None:
         """Stops a node's background work, so that all its recorded calls belong to the request."""
         await self.world.on(number, self._stop_background_work(number))
         self.ports.listen(self.world, number)
@@ -126,7 +126,7 @@ class Stage:
     async def _until_released(self, *, but_buffers: bool) -> list[str]:
         until = self.world.now + RELEASED_S
         while True:
-            more = held(self.world) - self.rest
+            more = held(self.world) - self.baseline
             left = [
                 f"{name} {count}"
                 for name, count in more.items()
@@ -224,18 +224,18 @@ def run(work: Callable[[Stage], Awaitable[list[Verdict]]]) -> list[Verdict]:
     return found
 
 
-def complaints(verdicts: list[Verdict]) -> list[str]:
+def violations(verdicts: list[Verdict]) -> list[str]:
     return [f"{each.what}: {'; '.join(each.wrong)}" for each in verdicts if each.wrong]
 
 
 def test_sampled_requests_end_in_time_when_a_call_hangs() -> None:
-    assert complaints(run(lambda stage: run_cases(stage, seed=1))) == []
+    assert violations(run(lambda stage: run_cases(stage, seed=1))) == []
 
 
 @pytest.mark.full
 @pytest.mark.timeout(1800)
 def test_every_request_ends_in_time_when_any_call_hangs() -> None:
-    assert complaints(run(lambda stage: run_cases(stage, seed=None))) == []
+    assert violations(run(lambda stage: run_cases(stage, seed=None))) == []
 
 
 _CHECK = Call("drive", "Check")  # the periodic health check, not part of a job
@@ -260,7 +260,7 @@ async def make_work(stage: Stage) -> None:
         await world.on(number, refresh_job_state(box.node))
     world.engine(HERE).census.request()
     await asyncio.sleep(5.0)
-    stage.rest = held(world)
+    stage.baseline = held(world)
 
 
 async def refresh_job_state(running: Any) -> None:
@@ -277,7 +277,7 @@ async def refresh_job_state(running: Any) -> None:
 async def restart(stage: Stage, number: int) -> None:
     stage.world.power_on(number)
     await stage.world.until(lambda: stage.world.boxes[number].serving, 60.0)
-    await stage.calm(number)
+    await stage.quiesce(number)
     await asyncio.sleep(RELEASED_S)
 
 
@@ -314,14 +314,14 @@ async def jobs(stage: Stage, seed: int | None) -> list[Verdict]:
 def test_every_job_ends_in_time_when_a_sampled_call_hangs() -> None:
     verdicts = run(partial(jobs, seed=1))
     assert len(verdicts) > 15
-    assert complaints(verdicts) == []
+    assert violations(verdicts) == []
 
 
 @pytest.mark.full
 def test_every_job_ends_in_time_when_any_call_hangs() -> None:
     verdicts = run(partial(jobs, seed=None))
     assert len(verdicts) > 60
-    assert complaints(verdicts) == []
+    assert violations(verdicts) == []
 
 
 BACK = 4  # the node that restarts
@@ -373,7 +373,7 @@ async def starts(stage: Stage) -> list[Verdict]:
 def test_node_starts_once_a_hung_call_returns() -> None:
     verdicts = run(starts)
     assert len(verdicts) > 5
-    assert complaints(verdicts) == []
+    assert violations(verdicts) == []
 
 
 STOPPED_S = 10.0 - DRAIN_S  # the shutdown time that remains after draining requests
@@ -398,7 +398,7 @@ async def stops(stage: Stage) -> list[Verdict]:
         wrong = [f"took {took_s:.1f} s"] if took_s > STOPPED_S else []
         asking.cancel()
         await asyncio.sleep(RELEASED_S)
-        wrong += [f"held: {n}" for n in held(world) - stage.rest if n.endswith(" locks")]
+        wrong += [f"held: {n}" for n in held(world) - stage.baseline if n.endswith(" locks")]
         return Verdict(f"a stop while {describe(hang)}", took_s, wrong)
 
     _, seen = await branch(stage.listen(partial(stage.ask, upload)))
@@ -408,4 +408,4 @@ async def stops(stage: Stage) -> list[Verdict]:
 def test_node_stops_in_time_when_any_call_hangs() -> None:
     verdicts = run(stops)
     assert len(verdicts) > 8
-    assert complaints(verdicts) == []
+    assert violations(verdicts) == []
