@@ -205,7 +205,7 @@ def states(one: Drive) -> dict[bytes, drive_ops.Reply]:
     return {key: one.keys.read(drive_ops.Read(key, True))[0] for key in KEYS}
 
 
-def buried(one: Drive) -> int:
+def count_tombstones(one: Drive) -> int:
     """Returns the number of keys that have a tombstone."""
     held = [one.catalog.load(key).entries for key in KEYS]
     return sum(any(rec.is_tombstone(e.payload.record) for e in entries) for entries in held)
@@ -243,7 +243,7 @@ def test_catalog_behaves_like_the_pure_register(
             for op in batch:
                 step(one, oracle, op)
                 assert states(one) == {key: oracle.answer(key) for key in KEYS}
-                assert one.catalog.tombstones == buried(one)
+                assert one.catalog.tombstones == count_tombstones(one)
             one.catalog.write_out()
             if index in reopen:
                 one.catalog.close(clean=True)

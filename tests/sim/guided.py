@@ -58,7 +58,7 @@ async def late_commit(work: Workload, *, forgotten: bool = False) -> None:
         await late
 
 
-async def late_and_forgotten(work: Workload) -> None:
+async def late_commit_after_restart(work: Workload) -> None:
     await late_commit(work, forgotten=True)
 
 
@@ -127,7 +127,7 @@ async def power_off_after_ack(work: Workload) -> None:
 
 GUIDED: dict[str, Callable[[Workload], Awaitable[None]]] = {
     "late commit": late_commit,
-    "late and forgotten": late_and_forgotten,
+    "late and forgotten": late_commit_after_restart,
     "late behind fence": late_behind_fence,
     "late repair": late_repair,
     "two half writes": two_half_writes,

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 POLL_INTERVAL_S = 0.25
 
 
-class LeaseWatch:
+class LeaseMonitor:
     """Holds a lock on every node, and checks that a node isolated for a whole lease considers it invalid."""
 
     def __init__(self, world: SimulatedCluster) -> None:

@@ -301,7 +301,7 @@ async def broken_connections(faults: FaultInjector) -> None:
         await faults.pause(0, 1)
 
 
-async def swizzle(faults: FaultInjector) -> None:
+async def staggered_isolation(faults: FaultInjector) -> None:
     """Isolates nodes one after the other, and reconnects them in another order."""
     chosen = faults.rng.sample(list(faults.world.boxes), faults.rng.randrange(2, 5))
     faults.note("swizzle", " ".join(map(faults.name, chosen)))
@@ -445,7 +445,7 @@ NEMESES: dict[str, tuple[Nemesis, int]] = {
     "one way": (one_way, 4),
     "clogged": (clogged, 3),
     "broken connections": (broken_connections, 2),
-    "swizzle": (swizzle, 2),
+    "swizzle": (staggered_isolation, 2),
     "slow drive": (slow_drive, 2),
     "hung drive": (hung_drive, 2),
     "failing drive": (failing_drive, 2),

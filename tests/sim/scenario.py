@@ -33,7 +33,7 @@ from tests.sim.history import (
     value_of,
 )
 from tests.sim.loop import START_S
-from tests.sim.monitors import LeaseWatch, collect_tombstones
+from tests.sim.monitors import LeaseMonitor, collect_tombstones
 from tests.sim.nemesis import NEMESES, WORKER_NEMESES, FaultInjector
 from tests.sim.switches import off
 from tests.sim.world import SimulatedCluster, simulate
@@ -158,39 +158,41 @@ class Workload:
         box = world.boxes[node]
         proc, frozen, began = box.proc, world.faults["freeze"], world.now
         ran = proc is not None and proc.running
-        answer = await world.client.request(node, method, f"/{BUCKET}{path}", **options)  # type: ignore[arg-type]
+        response = await world.client.request(node, method, f"/{BUCKET}{path}", **options)  # type: ignore[arg-type]
         took_s = world.now - began
         well = ran and proc is not None and proc.running and world.faults["freeze"] == frozen
         if well and took_s > BOUND_S[kind]:
             world.add_anomaly(f"{kind} {path} at {box.name} took {took_s:.1f} s")
-        if answer.status == 500:
-            world.add_anomaly(f"{kind} {path} at {box.name}: internal error {answer.body[:300]!r}")
+        if response.status == 500:
+            world.add_anomaly(
+                f"{kind} {path} at {box.name}: internal error {response.body[:300]!r}"
+            )
         self.done[kind] += 1
-        if answer.status == 0 or answer.status >= 500:
+        if response.status == 0 or response.status >= 500:
             self.failed[kind] += 1
-        return answer
+        return response
 
     async def read(self, name: str, node: int, key: str) -> Response:
         operation = self.begin(key, Kind.READ, name)
-        answer = await self.send("get", node, "GET", f"/{key}")
-        if answer.status == 200:
+        response = await self.send("get", node, "GET", f"/{key}")
+        if response.status == 200:
             try:
-                operation.value = value_of(key, answer.body)
+                operation.value = value_of(key, response.body)
             except ValueError as error:
                 self.world.add_anomaly(f"get {key} by {name}: wrong bytes: {error}")
-                return answer
+                return response
             self._ended(operation, Outcome.DONE)
-        elif answer.status == 404 and answer.code == "NoSuchKey":
+        elif response.status == 404 and response.code == "NoSuchKey":
             self._ended(operation, Outcome.DONE)
-        return answer
+        return response
 
     async def head(self, name: str, node: int, key: str) -> None:
         """Identifies the version by its ETag."""
         operation = self.begin(key, Kind.READ, name)
-        answer = await self.send("head", node, "HEAD", f"/{key}")
-        if answer.status == 200:
-            operation.value = self.etags[answer.headers["etag"]]
-        if answer.status in (200, 404):
+        response = await self.send("head", node, "HEAD", f"/{key}")
+        if response.status == 200:
+            operation.value = self.etags[response.headers["etag"]]
+        if response.status in (200, 404):
             self._ended(operation, Outcome.DONE)
 
     def _ended(self, operation: Operation, outcome: Outcome) -> None:
@@ -223,19 +225,19 @@ class Workload:
         body = body_of(key, value, size)
         self.etags[_etag(body)] = value
         headers = conditions.get(kind, {})
-        answer = await self.send("put", node, "PUT", f"/{key}", body=body, headers=headers)
-        if answer.status == 200:
+        response = await self.send("put", node, "PUT", f"/{key}", body=body, headers=headers)
+        if response.status == 200:
             self._ended(operation, Outcome.DONE)
-        elif answer.status == 412 or (answer.status == 404 and answer.code == "NoSuchKey"):
+        elif response.status == 412 or (response.status == 404 and response.code == "NoSuchKey"):
             self._ended(operation, Outcome.REFUSED)
-        elif 400 <= answer.status < 500:
-            self._not_done(operation, answer)
+        elif 400 <= response.status < 500:
+            self._not_done(operation, response)
 
-    def _not_done(self, operation: Operation, answer: Response) -> None:
+    def _not_done(self, operation: Operation, response: Response) -> None:
         """Drops a rejected request from the history. Only clock skew justifies the rejection."""
         self.history[operation.key].remove(operation)
-        if answer.code != "RequestTimeTooSkewed":
-            self.world.add_anomaly(f"{operation}: {answer.status} {answer.body[:300]!r}")
+        if response.code != "RequestTimeTooSkewed":
+            self.world.add_anomaly(f"{operation}: {response.status} {response.body[:300]!r}")
 
     def _size(self, rng: Random) -> int:
         if rng.random() < self.plan.large:
@@ -253,25 +255,25 @@ class Workload:
 
     async def delete(self, name: str, node: int, key: str) -> None:
         operation = self.begin(key, Kind.DELETE, name)
-        answer = await self.send("delete", node, "DELETE", f"/{key}")
-        if answer.status == 204:
+        response = await self.send("delete", node, "DELETE", f"/{key}")
+        if response.status == 204:
             self._ended(operation, Outcome.DONE)
-        elif 400 <= answer.status < 500:
-            self._not_done(operation, answer)
+        elif 400 <= response.status < 500:
+            self._not_done(operation, response)
 
     async def multipart(self, name: str, node: int, key: str) -> None:
         """Uploads one part. A completion that fails is retried, and counts as a separate write."""
-        answer = await self.send("part", node, "POST", f"/{key}", query=[("uploads", "")])
-        if answer.status != 200:
+        response = await self.send("part", node, "POST", f"/{key}", query=[("uploads", "")])
+        if response.status != 200:
             return
-        upload = _text(answer.body, "UploadId")
+        upload = _text(response.body, "UploadId")
         value = self.new_value()
         part = [("partNumber", "1"), ("uploadId", upload)]
         body = body_of(key, value, 20_000)
-        answer = await self.send("part", node, "PUT", f"/{key}", query=part, body=body)
-        if answer.status != 200:
+        response = await self.send("part", node, "PUT", f"/{key}", query=part, body=body)
+        if response.status != 200:
             return
-        etag = answer.headers["etag"]
+        etag = response.headers["etag"]
         document = (
             "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber>"
             f"<ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
@@ -281,19 +283,19 @@ class Workload:
         first: Operation | None = None
         for _ in range(2):
             operation = self.begin(key, Kind.PUT, name, value)
-            answer = await self.send(
+            response = await self.send(
                 "complete", node, "POST", f"/{key}", query=query, body=document
             )
-            if answer.status == 200 and b"<ETag>" in answer.body:
+            if response.status == 200 and b"<ETag>" in response.body:
                 self._ended(operation, Outcome.DONE)
                 return
-            if first is not None and answer.code == "NoSuchUpload":
+            if first is not None and response.code == "NoSuchUpload":
                 # The first request completed it, and it was overwritten since.
                 self.history[key].remove(operation)
                 self._ended(first, Outcome.DONE)
                 return
-            if 400 <= answer.status < 500:
-                self._not_done(operation, answer)
+            if 400 <= response.status < 500:
+                self._not_done(operation, response)
             else:
                 first = operation
 
@@ -306,10 +308,10 @@ class Workload:
             query = [("list-type", "2"), ("max-keys", "4")]
             if token:
                 query.append(("continuation-token", token))
-            answer = await self.send("list", node, "GET", "", query=query)
-            if answer.status != 200:
+            response = await self.send("list", node, "GET", "", query=query)
+            if response.status != 200:
                 return None
-            tree = ElementTree.fromstring(answer.body)
+            tree = ElementTree.fromstring(response.body)
             for item in tree.iter(f"{XML}Contents"):
                 found[item.findtext(f"{XML}Key") or ""] = item.findtext(f"{XML}ETag") or ""
             token = tree.findtext(f"{XML}NextContinuationToken") or ""
@@ -337,13 +339,13 @@ class Workload:
         for node in self.world.boxes:
             there = set()
             for key in self.history:
-                answer = await self.read(f"final{node}", node, key)
-                if answer.status not in (200, 404):
+                response = await self.read(f"final{node}", node, key)
+                if response.status not in (200, 404):
                     self.world.add_anomaly(
-                        f"get {key} at node {node} after recovery: {answer.status} "
-                        f"{answer.error} {answer.body[:200]!r}"
+                        f"get {key} at node {node} after recovery: {response.status} "
+                        f"{response.error} {response.body[:200]!r}"
                     )
-                elif answer.status == 200:
+                elif response.status == 200:
                     there.add(key)
             listed = await self.listing(f"final{node}", node)
             if listed is None or set(listed) != there:
@@ -397,8 +399,8 @@ async def _work(faults: FaultInjector, name: str) -> None:
 
 async def scenario(world: SimulatedCluster, plan: Plan, result: Result) -> None:
     await world.start()
-    answer = await world.client.request(1, "PUT", f"/{BUCKET}")
-    assert answer.status == 200, answer
+    response = await world.client.request(1, "PUT", f"/{BUCKET}")
+    assert response.status == 200, response
     work = Workload(world, plan)
     broken = off(plan.without) if plan.without else contextlib.nullcontext()
     with broken:
@@ -425,7 +427,7 @@ async def _storm_and_calm(world: SimulatedCluster, plan: Plan, work: Workload) -
 
 
 async def _storm(world: SimulatedCluster, plan: Plan, work: Workload) -> None:
-    watches = [asyncio.ensure_future(LeaseWatch(world).run())]
+    watches = [asyncio.ensure_future(LeaseMonitor(world).run())]
     if plan.collect:
         watches.append(asyncio.ensure_future(collect_tombstones(world)))
     clients = [asyncio.ensure_future(work.client(f"client{n}")) for n in range(plan.clients)]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sim.test_sim_world import got, put
+from tests.sim.test_sim_world import get, put
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
@@ -28,8 +28,8 @@ def test_clock_jumps_of_a_day_lose_no_data() -> None:
         await put(world, 4, "k", b"and back")
         await world.wait_healthy(120)
         for number in world.boxes:
-            assert await got(world, number, "k") == b"and back"
-            assert await got(world, number, "other") == b"x" * 3_000_000
+            assert await get(world, number, "k") == b"and back"
+            assert await get(world, number, "other") == b"x" * 3_000_000
 
     assert simulate(scenario, seed=11).anomalies == []
 
@@ -46,8 +46,8 @@ def test_node_that_starts_with_a_wrong_clock_rejoins(offset_s: float) -> None:
             await put(world, 2, "k", b"%d" % offset)
             world.power_on(4)
             await world.wait_healthy(180)
-            assert await got(world, 3, "k") == b"%d" % offset
-        assert await got(world, 4, "k") == b"0"
+            assert await get(world, 3, "k") == b"%d" % offset
+        assert await get(world, 4, "k") == b"0"
 
     assert simulate(scenario, seed=12).anomalies == []
 
@@ -67,8 +67,8 @@ def test_restart_with_an_earlier_clock_takes_a_later_incarnation(jump_s: float) 
         world.boxes[2].wall_offset_s = 0.0
         world.power_on(2)
         await world.wait_healthy(120)
-        answer = await world.client.request(2, "PUT", "/bucket/key", body=b"value")
-        assert answer.status == 200, answer
+        response = await world.client.request(2, "PUT", "/bucket/key", body=b"value")
+        assert response.status == 200, response
 
     world = simulate(scenario, seed=21)
     assert world.anomalies == []

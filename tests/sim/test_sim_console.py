@@ -25,7 +25,7 @@ TAKES_LONGER = frozenset({"GET /admin/v1/heal/census", "POST /admin/v1/pools"})
 
 async def answered(world: SimulatedCluster, ask: SampleRequest) -> tuple[str, int, float]:
     began = world.now
-    answer = await world.client.request(
+    response = await world.client.request(
         HERE,
         ask.method,
         ask.path,
@@ -34,7 +34,7 @@ async def answered(world: SimulatedCluster, ask: SampleRequest) -> tuple[str, in
         body=ask.body,
         port=CONSOLE_PORT,
     )
-    return ask.name, answer.status, world.now - began
+    return ask.name, response.status, world.now - began
 
 
 def test_console_responds_within_a_second_after_node_loss() -> None:
@@ -66,8 +66,8 @@ def test_console_responds_within_a_second_after_node_loss() -> None:
 
 async def locks(world: SimulatedCluster, number: int) -> list[dict[str, Any]]:
     """Returns the locks that a node's admin API lists."""
-    answer = await world.client.request(number, "GET", "/admin/v1/locks", port=CONSOLE_PORT)
-    found: list[dict[str, Any]] = json.loads(answer.body)["locks"]
+    response = await world.client.request(number, "GET", "/admin/v1/locks", port=CONSOLE_PORT)
+    found: list[dict[str, Any]] = json.loads(response.body)["locks"]
     return found
 
 
@@ -97,10 +97,10 @@ def test_held_lock_is_listed_and_released_by_force_or_shutdown() -> None:
 
     async def released(world: SimulatedCluster) -> None:
         query = (("resource", "object:bucket/key"),)
-        answer = await world.client.request(
+        response = await world.client.request(
             HERE, "DELETE", "/admin/v1/locks", query=query, port=CONSOLE_PORT
         )
-        assert answer.status == 204
+        assert response.status == 204
         began = world.now
         assert (await put(world, 3)).status == 200
         assert world.now - began < 0.5
@@ -148,10 +148,10 @@ def test_write_cancelled_by_shutdown_leaves_no_lock() -> None:
 
 def test_peer_trace_is_shown_and_offline_peer_is_reported() -> None:
     async def ask(world: SimulatedCluster, path: str, *query: tuple[str, str]) -> tuple[int, Any]:
-        answer = await world.client.request(
+        response = await world.client.request(
             HERE, "GET", f"/admin/v1/{path}", query=query, port=CONSOLE_PORT
         )
-        return answer.status, json.loads(answer.body)
+        return response.status, json.loads(response.body)
 
     async def scenario(world: SimulatedCluster) -> None:
         await world.start()

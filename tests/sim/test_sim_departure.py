@@ -21,7 +21,7 @@ async def end(
     world: SimulatedCluster, action: str, node: int, *, asked: int = HERE, force: bool = False
 ) -> tuple[int, Any]:
     body = {"node": f"node{node}:9002", "force": force}
-    answer = await world.client.request(
+    response = await world.client.request(
         asked,
         "POST",
         f"/admin/v1/nodes/{action}",
@@ -29,18 +29,18 @@ async def end(
         body=json.dumps(body).encode(),
         port=CONSOLE_PORT,
     )
-    return answer.status, json.loads(answer.body)
+    return response.status, json.loads(response.body)
 
 
 async def standing(world: SimulatedCluster, node: int) -> tuple[int, Any]:
-    answer = await world.client.request(
+    response = await world.client.request(
         HERE,
         "GET",
         "/admin/v1/nodes/standing",
         query=(("node", f"node{node}:9002"),),
         port=CONSOLE_PORT,
     )
-    return answer.status, json.loads(answer.body)
+    return response.status, json.loads(response.body)
 
 
 async def put(world: SimulatedCluster, number: int = HERE) -> int:

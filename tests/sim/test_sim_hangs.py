@@ -50,7 +50,7 @@ class Verdict:
     wrong: list[str]
 
 
-class Stage:
+class IdleCluster:
     """An idle cluster with some data, on which one request at a time is run."""
 
     def __init__(self, world: SimulatedCluster, found: CallInterceptor) -> None:
@@ -98,7 +98,7 @@ class Stage:
 
     async def ask(self, ask: SampleRequest) -> tuple[Response, float]:
         began = self.world.now
-        answer = await self._request(
+        response = await self._request(
             ask.method,
             ask.path,
             query=ask.query,
@@ -107,7 +107,7 @@ class Stage:
             port=ask.port,
             timeout_s=ask.timeout_s + 5.0,
         )
-        return answer, self.world.now - began
+        return response, self.world.now - began
 
     async def listen(self, work: Callable[[], Awaitable[Any]]) -> tuple[Any, dict[Call, set[str]]]:
         """Runs `work` without faults. Returns its result, and the calls made with their targets."""
@@ -139,23 +139,25 @@ class Stage:
     async def play(self, case: Case) -> Verdict:
         ask, healthy, hang = case.ask, case.healthy, case.hang
         self.ports.hang = hang
-        answer, took_s = await self.ask(ask)
+        response, took_s = await self.ask(ask)
         wrong = []
         if took_s > ask.timeout_s + 0.5:
             wrong.append(f"took {took_s:.1f} s of {ask.timeout_s:.1f} s")
-        if answer.status != healthy and not _is_refusal(answer, hang, ask):
-            wrong.append(f"{answer.status} {answer.error} {answer.body[:160]!r}, not {healthy}")
+        if response.status != healthy and not _is_refusal(response, hang, ask):
+            wrong.append(
+                f"{response.status} {response.error} {response.body[:160]!r}, not {healthy}"
+            )
         wrong += await self.leftovers()
         wrong += self.world.anomalies
         return Verdict(f"{ask.name} while {describe(hang)}", took_s, wrong)
 
 
-def _is_refusal(answer: Response, hang: Hang, ask: SampleRequest) -> bool:
+def _is_refusal(response: Response, hang: Hang, ask: SampleRequest) -> bool:
     """Returns whether the response is an acceptable 503 or broken stream. One hung drive or node excuses neither."""
     if hang.place and ask.name not in NEED_EVERY_NODE:
         return False
-    return (answer.status == 503 and "retry-after" in answer.headers) or (
-        ask.streams and answer.error == "broken"
+    return (response.status == 503 and "retry-after" in response.headers) or (
+        ask.streams and response.error == "broken"
     )
 
 
@@ -183,14 +185,14 @@ class Case:
     hang: Hang
 
 
-async def cases(stage: Stage) -> list[Case]:
+async def cases(stage: IdleCluster) -> list[Case]:
     """Returns every request combined with every hang of its calls."""
     found = []
     app = await stage.world.boxes[HERE].served(CONSOLE_PORT)[1].application()
     for ask in (*s3_requests(stage.upload_id, stage.etag), *console_requests(app)):
-        (answer, _), seen = await branch(stage.listen(partial(stage.ask, ask)))
-        assert answer.status not in (0, 500, 503), (ask, answer)
-        found += [Case(ask, answer.status, hang) for hang in hangs_of(seen, stage.world)]
+        (response, _), seen = await branch(stage.listen(partial(stage.ask, ask)))
+        assert response.status not in (0, 500, 503), (ask, response)
+        found += [Case(ask, response.status, hang) for hang in hangs_of(seen, stage.world)]
     return found
 
 
@@ -203,7 +205,7 @@ def sampled(every: list[Case], seed: int) -> list[Case]:
     return [rng.choice(group) for group in alike.values()]
 
 
-async def run_cases(stage: Stage, seed: int | None) -> list[Verdict]:
+async def run_cases(stage: IdleCluster, seed: int | None) -> list[Verdict]:
     """Runs the cases sampled with `seed`, or all."""
     every = await cases(stage)
     assert len(every) > 400, "the tables or the calls they reach have gone"
@@ -211,11 +213,11 @@ async def run_cases(stage: Stage, seed: int | None) -> list[Verdict]:
     return [await branch(stage.play(case)) for case in chosen]
 
 
-def run(work: Callable[[Stage], Awaitable[list[Verdict]]]) -> list[Verdict]:
+def run(work: Callable[[IdleCluster], Awaitable[list[Verdict]]]) -> list[Verdict]:
     found: list[Verdict] = []
 
     async def scenario(world: SimulatedCluster) -> None:
-        stage = Stage(world, listening)
+        stage = IdleCluster(world, listening)
         await stage.prepare()
         found.extend(await work(stage))
 
@@ -242,14 +244,14 @@ _CHECK = Call("drive", "Check")  # the periodic health check, not part of a job
 LATER_S = 20 * 86400.0  # a scrub is due, tombstones are old
 
 
-async def make_work(stage: Stage) -> None:
+async def make_work(stage: IdleCluster) -> None:
     """Creates work for repair, tombstone collection, scrub and rebuild."""
     world, other = stage.world, 4
     world.power_off(other)
     await asyncio.sleep(4.0)
     for method, path in (("PUT", "/bucket/missed"), ("DELETE", "/bucket/small")):
-        answer = await world.client.request(HERE, method, path, body=b"x" * (method == "PUT"))
-        assert answer.status in (200, 204)
+        response = await world.client.request(HERE, method, path, body=b"x" * (method == "PUT"))
+        assert response.status in (200, 204)
     await restart(stage, other)
     world.power_off(HERE)
     await asyncio.sleep(4.0)
@@ -274,14 +276,14 @@ async def refresh_job_state(running: Any) -> None:
             await runner.once(job)
 
 
-async def restart(stage: Stage, number: int) -> None:
+async def restart(stage: IdleCluster, number: int) -> None:
     stage.world.power_on(number)
     await stage.world.until(lambda: stage.world.boxes[number].serving, 60.0)
     await stage.quiesce(number)
     await asyncio.sleep(RELEASED_S)
 
 
-async def jobs(stage: Stage, seed: int | None) -> list[Verdict]:
+async def jobs(stage: IdleCluster, seed: int | None) -> list[Verdict]:
     """Runs every job with two sampled hangs, or all of them. Each run must end within its policy's timeout."""
     await make_work(stage)
     runner = stage.world.engine(HERE).runner
@@ -328,14 +330,14 @@ BACK = 4  # the node that restarts
 START_S = 60.0  # from the end of the hang until the node serves
 
 
-async def come_back(stage: Stage) -> None:
+async def come_back(stage: IdleCluster) -> None:
     world = stage.world
     world.power_off(BACK)
     await asyncio.sleep(4.0)
     world.power_on(BACK)
 
 
-async def starts(stage: Stage) -> list[Verdict]:
+async def starts(stage: IdleCluster) -> list[Verdict]:
     """Starts a node with each of its calls hanging. It may respond 503, and must serve when the hang ends."""
     world = stage.world
 
@@ -351,10 +353,12 @@ async def starts(stage: Stage) -> list[Verdict]:
         wrong = []
         for path, service in (("/bucket/small", "s3"), ("/health/ready", "")):
             began = world.now
-            answer = await world.client.request(BACK, "GET", path, service=service)
+            response = await world.client.request(BACK, "GET", path, service=service)
             took_s = world.now - began
-            if answer.status not in (200, 503):
-                wrong.append(f"GET {path}: {answer.status} {answer.error} {answer.body[:160]!r}")
+            if response.status not in (200, 503):
+                wrong.append(
+                    f"GET {path}: {response.status} {response.error} {response.body[:160]!r}"
+                )
             if took_s > 16.0:
                 wrong.append(f"GET {path} took {took_s:.1f} s")
         stage.ports.resume()
@@ -379,7 +383,7 @@ def test_node_starts_once_a_hung_call_returns() -> None:
 STOPPED_S = 10.0 - DRAIN_S  # the shutdown time that remains after draining requests
 
 
-async def stops(stage: Stage) -> list[Verdict]:
+async def stops(stage: IdleCluster) -> list[Verdict]:
     """Stops a node during a write, with each of the write's calls hanging."""
     world = stage.world
     upload = next(

@@ -63,10 +63,10 @@ def form_of(row: Action) -> bytes:
 
 async def ask(world: SimulatedCluster, row: Action) -> tuple[Response, float]:
     began = world.now
-    answer = await world.client.request(
+    response = await world.client.request(
         HERE, "POST", "/", headers=FORM, body=form_of(row), service=row.service
     )
-    return answer, world.now - began
+    return response, world.now - began
 
 
 def test_every_action_ends_in_time_when_all_calls_hang() -> None:
@@ -78,11 +78,11 @@ def test_every_action_ends_in_time_when_all_calls_hang() -> None:
         outside.hang = Hang(call=None)
         answers = await asyncio.gather(*(ask(world, row) for row in ACTIONS.values()))
         refused = 0
-        for row, (answer, took_s) in zip(ACTIONS.values(), answers, strict=True):
+        for row, (response, took_s) in zip(ACTIONS.values(), answers, strict=True):
             assert took_s <= BOUND_S + 0.5, (row.name, took_s)
-            assert 200 <= answer.status <= 503 and answer.status != 500, (row.name, answer)
-            if answer.status == 503:
-                assert "retry-after" in answer.headers, row.name
+            assert 200 <= response.status <= 503 and response.status != 500, (row.name, response)
+            if response.status == 503:
+                assert "retry-after" in response.headers, row.name
                 refused += 1
         assert refused > 20, "those that change something cannot"
         outside.resume()
@@ -96,11 +96,11 @@ def test_key_last_use_survives_power_off_of_all_nodes() -> None:
         world: SimulatedCluster, node: int, action: str, client: Client, **fields: str
     ) -> str:
         body = urlencode({"Action": action, **fields}).encode()
-        answer = await client.request(
+        response = await client.request(
             node, "POST", "/", headers=FORM, body=body, service=ACTIONS[action].service
         )
-        assert answer.status == 200, answer
-        return answer.body.decode()
+        assert response.status == 200, response
+        return response.body.decode()
 
     async def scenario(world: SimulatedCluster) -> None:
         await world.start()

@@ -49,7 +49,7 @@ def test_a_slow_client_may_take_minutes_over_a_large_stripe():
         assert (await request(1, "PUT", "/bucket")).status == 200
         begun = await request(1, "POST", "/bucket/key", query=[("uploads", "")])
         upload = re.search("<UploadId>(.*)</UploadId>", begun.body.decode())[1]
-        answer = await request(
+        response = await request(
             1,
             "PUT",
             "/bucket/key",
@@ -58,6 +58,6 @@ def test_a_slow_client_may_take_minutes_over_a_large_stripe():
             bytes_per_s=MIN_CLIENT_BYTES_PER_S,
             timeout_s=600,
         )
-        assert answer.status == 200, answer
+        assert response.status == 200, response
 
     simulate(scenario, seed=1)

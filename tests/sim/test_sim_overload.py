@@ -37,14 +37,14 @@ def test_256_concurrent_uploads_finish_despite_slow_clients() -> None:
             """Retries after SlowDown, as S3 clients do."""
             while True:
                 asked = world.now
-                answer = await world.client.request(
+                response = await world.client.request(
                     HERE, "PUT", f"/bucket/key{number}", body=BODY, timeout_s=TIMEOUT_S
                 )
-                if answer.status == 200:
+                if response.status == 200:
                     return
-                assert answer.code == "SlowDown", answer
+                assert response.code == "SlowDown", response
                 refusals_s.append(world.now - asked)
-                await asyncio.sleep(int(answer.headers["retry-after"]))
+                await asyncio.sleep(int(response.headers["retry-after"]))
 
         async def small_requests(work: asyncio.Future[list[None]]) -> float:
             longest_s = 0.0

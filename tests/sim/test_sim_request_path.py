@@ -31,8 +31,8 @@ def test_small_request_path_stays_short(method, most):
     async def requests(world: SimulatedCluster, method: str, prefix: str) -> None:
         body = bytes(4096) if method == "PUT" else b""
         for number in range(REQUESTS):
-            answer = await world.client.request(1, method, f"/bucket/{prefix}{number}", body=body)
-            assert answer.status == 200
+            response = await world.client.request(1, method, f"/bucket/{prefix}{number}", body=body)
+            assert response.status == 200
         await asyncio.sleep(0.1)  # commit notifications
 
     async def scenario(world: SimulatedCluster) -> None:

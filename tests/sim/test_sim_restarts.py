@@ -53,9 +53,9 @@ def failures_while_nodes_take_turns(seed: int) -> list[str]:
             body = b"" if method != "PUT" else LARGE if rng.random() < 0.05 else b"small"
             cuts, began = box.cuts, world.now
             path = f"/bucket/{number}-{cuts}-{rng.randrange(3)}"
-            answer = await world.client.request(at, method, path, body=body)
-            if answer.status not in (200, 204, 404) and box.cuts == cuts:
-                failed.append(f"{began:.3f} to {world.now:.3f} {method} {path}: {answer.code}")
+            response = await world.client.request(at, method, path, body=body)
+            if response.status not in (200, 204, 404) and box.cuts == cuts:
+                failed.append(f"{began:.3f} to {world.now:.3f} {method} {path}: {response.code}")
 
     async def scenario(world: SimulatedCluster) -> None:
         await world.start()

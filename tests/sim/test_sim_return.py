@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from locks.messages import LockMode
-from tests.sim.test_sim_world import got, put
+from tests.sim.test_sim_world import get, put
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
@@ -46,7 +46,7 @@ def test_returning_node_is_repaired_and_cluster_serves_soon_after_blackout() -> 
             world.power_on(number)
         await world.until(lambda: all(box.proc for box in world.boxes.values()), 10)
         await world.until(lambda: all(map(takes_writes, world.boxes.values())), SERVES_S)
-        assert await got(world, 2, "missed7") == b"x"
+        assert await get(world, 2, "missed7") == b"x"
 
     assert simulate(scenario, seed=1).anomalies == []
 
@@ -97,6 +97,6 @@ def test_a_lock_release_that_is_lost_with_its_link_is_sent_again(outage_s):
         await asyncio.sleep(1.5)
         world.power_off(GONE)
         await put(world, 3, "key", b"second")
-        assert await got(world, 2, "key") == b"second"
+        assert await get(world, 2, "key") == b"second"
 
     assert simulate(scenario, seed=1).anomalies == []

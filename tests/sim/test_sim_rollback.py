@@ -8,7 +8,7 @@ import pytest
 
 from node.limits import BOOTSTRAP_REPORT_S, WATERMARK_INTERVAL_S
 from tests.sim.monitors import collect_tombstones
-from tests.sim.test_sim_world import got, put
+from tests.sim.test_sim_world import get, put
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
@@ -17,9 +17,9 @@ LARGE = bytes(range(256)) * 8192
 
 
 async def keys(world: SimulatedCluster, number: int) -> list[str]:
-    answer = await world.client.request(number, "GET", "/bucket", query=[("list-type", "2")])
-    assert answer.status == 200, answer
-    return [part.split(b"<")[0].decode() for part in answer.body.split(b"<Key>")[1:]]
+    response = await world.client.request(number, "GET", "/bucket", query=[("list-type", "2")])
+    assert response.status == 200, response
+    return [part.split(b"<")[0].decode() for part in response.body.split(b"<Key>")[1:]]
 
 
 @pytest.mark.parametrize("drives", [1, 4, 8])
@@ -59,15 +59,15 @@ def test_rolled_back_drives_resurrect_nothing(drives: int, collected: bool) -> N
             await asyncio.sleep(0.5)
             for number in (1, 4):
                 assert await keys(world, number) == left
-                assert await got(world, number, "replaced5") == b"new"
+                assert await get(world, number, "replaced5") == b"new"
         await world.wait_healthy(240)
         census = await world.on(1, world.engine(1).census.take(deadline=world.now + 60))
         assert census.whole and census.objects >= len(left)
         world.power_off(3)
         world.power_off(4)
-        assert await got(world, 2, "kept") == LARGE
+        assert await get(world, 2, "kept") == LARGE
         assert await keys(world, 2) == left
-        assert await got(world, 1, "replaced0") == b"new"
+        assert await get(world, 1, "replaced0") == b"new"
 
     world = simulate(scenario, seed=11 + drives)
     assert world.anomalies == []
@@ -103,15 +103,15 @@ def test_half_of_the_drives_roll_back_during_writes(seed: int) -> None:
         await asyncio.gather(*writing)
         await world.wait_healthy(240)
         for number in range(3, 6):
-            assert await got(world, 2, f"key{number}") == b"first"
+            assert await get(world, 2, f"key{number}") == b"first"
         for number in range(6):
             await put(world, 3, f"key{number}", b"last")
-            assert await got(world, 1, f"key{number}") == b"last"
+            assert await get(world, 1, f"key{number}") == b"last"
 
     assert simulate(scenario, seed=seed).anomalies == []
 
 
-async def forget_while_too_few_know(world: SimulatedCluster) -> None:
+async def roll_back_without_quorum(world: SimulatedCluster) -> None:
     """Restarts nodes 2 and 3 with rolled-back drives while node 4 is off, and waits for several drive checks."""
     await world.start()
     assert (await world.client.request(1, "PUT", "/bucket")).status == 200
@@ -132,24 +132,24 @@ async def forget_while_too_few_know(world: SimulatedCluster) -> None:
 
 def test_rolled_back_drives_are_rebuilt_once_enough_others_return() -> None:
     async def scenario(world: SimulatedCluster) -> None:
-        await forget_while_too_few_know(world)
+        await roll_back_without_quorum(world)
         assert not any("lost acknowledged writes; rebuilding" in line for line in world.log)
         world.power_on(4)
         await world.wait_healthy(60)
         world.power_off(1)
         world.power_off(4)
-        assert await got(world, 2, "later") == b"later"
+        assert await get(world, 2, "later") == b"later"
 
     assert simulate(scenario, seed=5).anomalies == []
 
 
 def test_rolled_back_drives_serve_when_the_operator_accepts_them() -> None:
     async def scenario(world: SimulatedCluster) -> None:
-        await forget_while_too_few_know(world)
+        await roll_back_without_quorum(world)
         node = world.boxes[2].node
         for path in node.settings.local_paths:
             await world.on(2, node.facts.accept(path, rebuild=False))
         await asyncio.sleep(2 * BOOTSTRAP_REPORT_S)
-        assert await got(world, 1, "kept") == b"kept"
+        assert await get(world, 1, "kept") == b"kept"
 
     assert simulate(scenario, seed=5).anomalies == []

@@ -26,15 +26,15 @@ def body_of(name: str) -> bytes:
 
 
 async def put(world: SimulatedCluster, number: int, name: str) -> int:
-    answer = await world.client.request(number, "PUT", f"/bucket/{name}", body=body_of(name))
-    return answer.status
+    response = await world.client.request(number, "PUT", f"/bucket/{name}", body=body_of(name))
+    return response.status
 
 
 async def get(world: SimulatedCluster, number: int, name: str) -> int:
     """Returns the status of a GET, and checks its body."""
-    answer = await world.client.request(number, "GET", f"/bucket/{name}")
-    assert answer.status != 200 or answer.body == body_of(name)
-    return answer.status
+    response = await world.client.request(number, "GET", f"/bucket/{name}")
+    assert response.status != 200 or response.body == body_of(name)
+    return response.status
 
 
 async def started(world: SimulatedCluster) -> None:

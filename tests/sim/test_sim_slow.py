@@ -43,10 +43,10 @@ async def load(world: SimulatedCluster, seconds: float) -> Times:
         while world.now < until:
             began = world.now
             number = str(len(times[kind]) % 10)
-            answer = await world.client.request(
+            response = await world.client.request(
                 HERE, method, path.replace("#", number), body=bytes(size)
             )
-            assert answer.status == 200, (kind, answer)
+            assert response.status == 200, (kind, response)
             times[kind].append(world.now - began)
             await asyncio.sleep(pause_s)
 

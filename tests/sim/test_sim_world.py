@@ -14,14 +14,14 @@ pytestmark = pytest.mark.system
 
 
 async def put(world: SimulatedCluster, number: int, key: str, body: bytes) -> None:
-    answer = await world.client.request(number, "PUT", f"/bucket/{key}", body=body)
-    assert answer.status == 200, answer
+    response = await world.client.request(number, "PUT", f"/bucket/{key}", body=body)
+    assert response.status == 200, response
 
 
-async def got(world: SimulatedCluster, number: int, key: str) -> bytes:
-    answer = await world.client.request(number, "GET", f"/bucket/{key}")
-    assert answer.status == 200, answer
-    return answer.body
+async def get(world: SimulatedCluster, number: int, key: str) -> bytes:
+    response = await world.client.request(number, "GET", f"/bucket/{key}")
+    assert response.status == 200, response
+    return response.body
 
 
 async def first_steps(world: SimulatedCluster) -> None:
@@ -31,12 +31,12 @@ async def first_steps(world: SimulatedCluster) -> None:
     await put(world, 1, "small", b"one")
     await put(world, 2, "large", large)
     world.power_off(2)
-    assert await got(world, 3, "small") == b"one"
+    assert await get(world, 3, "small") == b"one"
     await put(world, 4, "small", b"two")
     world.power_on(2)
     await world.wait_healthy(120)
-    assert await got(world, 2, "small") == b"two"
-    assert await got(world, 2, "large") == large
+    assert await get(world, 2, "small") == b"two"
+    assert await get(world, 2, "large") == large
 
 
 def test_nodes_bootstrap_serve_lose_power_and_return() -> None:
@@ -61,7 +61,7 @@ def test_power_off_of_all_nodes_loses_no_acknowledged_write() -> None:
             world.power_on(number)
         await world.wait_healthy(120)
         for number in range(8):
-            assert await got(world, 1 + number % 4, f"key{number}") == b"value %d" % number
+            assert await get(world, 1 + number % 4, f"key{number}") == b"value %d" % number
         lost += sum(drive.disk.lost["lost"] for drive in world.room.drives.values())
 
     for seed in (4, 5):
@@ -73,8 +73,8 @@ def test_a_request_with_a_wrong_signature_is_refused() -> None:
     async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         world.client.secret = "wrong"
-        answer = await world.client.request(1, "PUT", "/bucket")
-        assert (answer.status, answer.code) == (403, "SignatureDoesNotMatch")
+        response = await world.client.request(1, "PUT", "/bucket")
+        assert (response.status, response.code) == (403, "SignatureDoesNotMatch")
 
     assert simulate(scenario, seed=3).anomalies == []
 
