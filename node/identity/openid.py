@@ -176,7 +176,7 @@ class TokenVerifier:
         try:
             data = await self._fetch(url, max_bytes=limits.OPENID_DOCUMENT_BYTES)
         except Unavailable as error:
-            if str(error).endswith(("answered 401", "answered 403")):
+            if str(error).endswith(("status 401", "status 403")):
                 raise Unavailable(f"{error}: {_NOT_PUBLIC}") from error
             raise
         try:
