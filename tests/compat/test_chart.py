@@ -261,7 +261,7 @@ def test_pods_form_a_cluster_and_stop_only_when_safe(tmp_path: Path) -> None:
         # Another StatefulSet may stop a second pod at the same time.
         hook = world.hook(second)
         assert hook.stdout is not None
-        assert any("cannot spare" in line for line in hook.stdout)
+        assert any("cannot be stopped safely" in line for line in hook.stdout)
         assert world.processes[second].poll() is None
         world.start(third)
         assert hook.wait(110) == 0

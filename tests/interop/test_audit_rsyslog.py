@@ -94,6 +94,6 @@ def test_a_long_line_of_an_older_version_is_one_message(node: Holdfast, rsyslog:
 def test_lines_wait_while_rsyslog_is_stopped(node: Holdfast, rsyslog: Rsyslog) -> None:
     rsyslog.stop()
     ids = [id_of(node.s3.list_buckets) for _ in range(5)]
-    until("the node to miss rsyslog", lambda: "the audit log waits" in node.log())
+    until("the node to miss rsyslog", lambda: "audit log blocked" in node.log())
     rsyslog.start()
     assert [record_of(rsyslog, each)["action"] for each in ids] == ["s3:ListBuckets"] * 5

@@ -5,11 +5,15 @@ from __future__ import annotations
 import pytest
 
 from tests.servers.holdfast import PASSWORD, PROGRAM, USER, Holdfast
+from tests.servers.process import request, until
 
 
 @pytest.fixture(scope="module")
 def node(servers):
-    return Holdfast(servers)
+    node = Holdfast(servers)
+    # The console loads on its first request, which can outlast the two seconds that the CLI allows its probe.
+    until("the console", lambda: request("GET", f"{node.console}/login").status == 200)
+    return node
 
 
 def failure(node, *words, user=USER, password=PASSWORD, code=1, stdin=""):
@@ -56,7 +60,7 @@ def test_wrong_credentials(node):
         ("[users.u]\nkeys = [{id = 7}]", "users.u.keys[0].id must be a string, not a whole number"),
         ("[users.u]\nkeys = [{}]", "users.u.keys[0] needs the key 'id'"),
         ("[users.u]\nenable = true", "users.u has the unknown key 'enable'"),
-        ('[buckets.b]\nquota = "much"', "buckets.b.quota: 'much' is no size"),
+        ('[buckets.b]\nquota = "much"', "buckets.b.quota: 'much' is not a size"),
     ],
 )  # fmt: skip
 def test_a_value_of_the_wrong_type_in_a_toml_file(node, text, message):

@@ -53,7 +53,7 @@ def test_an_operator_finds_and_corrects_what_the_last_release_imported(servers):
     program.mkdir()
     node = ours.Holdfast(servers, PYTHONPATH=release.unpack(program, "ebd8a24"))
     server = Server(node.url, (ours.USER, ours.PASSWORD))
-    made = section(node.command("iam", "import", export(minio, "then.zip"), "--partial"), "made")
+    made = section(node.command("iam", "import", export(minio, "then.zip"), "--partial"), "created")
     node.command("bucket", "import", export(minio, "buckets.zip", "bucket"), "--partial")
     mine = json.dumps(policy(statement("Allow", "GetObject")))
     node.iam.create_policy_version(
@@ -86,11 +86,11 @@ def test_an_operator_finds_and_corrects_what_the_last_release_imported(servers):
     expected = stored - {"policy edited", "policy readonly as minio-readonly"}
     expected |= {"policy minio-readonly", "policy of the access key careful-key"}
     assert len(expected) > 10 and section(rehearsal, "would be replaced") == expected
-    assert "'edited'" in str(section(rehearsal, "differs from the archive and was left alone"))
+    assert "'edited'" in str(section(rehearsal, "differs from the archive and was left unchanged"))
     assert "the user 'locked-out' is enabled here" in str(section(rehearsal, "to review"))
     rehearsal = node.command("iam", "correct", buckets, "--dry-run")
     assert section(rehearsal, "would be replaced") == {"policy of the bucket data"}
-    assert section(rehearsal, "differs from the archive and was left alone") == {
+    assert section(rehearsal, "differs from the archive and was left unchanged") == {
         "policy of the bucket data-eu"
     }
     assert outcomes() == [ALLOWED] * 3

@@ -20,7 +20,7 @@ from node.limits import (
     VAULT_TOKEN_CHECK_INTERVAL_S,
 )
 from node.observe.metrics import Metrics
-from node.runtime.http import HttpClient, trust_store
+from node.runtime.http_client import HttpClient, trust_store
 from node.runtime.system import SystemClock, SystemRng, ThreadCpu
 from tests.fakes.key_ring import PlainRing
 from tests.servers.process import until
@@ -240,7 +240,7 @@ async def test_requests_do_not_pile_up_behind_a_frozen_vault(single):
     single.process.send_signal(signal.SIGSTOP)
     try:
         for _ in range(5):
-            with pytest.raises(VaultUnavailable, match="did not answer"):
+            with pytest.raises(VaultUnavailable, match="did not respond"):
                 await node.write(name)
     finally:
         single.process.send_signal(signal.SIGCONT)
@@ -250,7 +250,7 @@ async def test_requests_do_not_pile_up_behind_a_frozen_vault(single):
 
 
 async def test_data_keys_change_and_their_cache_is_bounded(vault, monkeypatch):
-    monkeypatch.setattr("node.identity.kms.keys.TRANSIT_KEYS", 2)
+    monkeypatch.setattr("node.identity.kms.keys.TRANSIT_KEY_CACHE_SIZE", 2)
     name, node, written = vault.new_key(), Process(vault), []
     for _ in range(3):
         written.append(await node.write(name))

@@ -35,6 +35,7 @@ class Garage:
         )
         self._program = [program("garage"), "-c", self.dir / "garage.toml"]
         self.process = servers.start(self.name, [*self._program, "server"])
+        servers.callback(self.process.kill)  # an orderly shutdown takes many seconds
         servers.wait(
             self.name, self.process, lambda: "HEALTHY NODES" in self.command("status", code=None)
         )
