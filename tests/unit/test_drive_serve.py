@@ -456,7 +456,7 @@ def test_failed_inline_flush_acknowledges_nothing_and_condemns(quick: ServerThre
 
 
 def test_commit_notification_drops_older_versions_added_by_repair(served: ServerThread) -> None:
-    """The fast path of `Decided` applies only if the key has no other version, before or after the commit."""
+    """The fast path of `MarkCommitted` applies only if the key has no other version, before or after the commit."""
     older = commit(KEY, 1).record
     served.ask(commit(KEY, 2))
     refused = served.ask(commit(KEY, 2))

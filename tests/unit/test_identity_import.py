@@ -426,7 +426,7 @@ def test_unpacked_size_is_limited(
     monkeypatch.setattr(limits, "ARCHIVE_UNPACKED_BYTES", limits.MIB)
     bomb = packed({"iam-assets/users.json": b" " * (limits.MIB + 1)})
     assert len(bomb) < 10_000
-    with pytest.raises(InvalidArchive, match="more than 1 MiB"):
+    with pytest.raises(InvalidArchive, match="exceeds 1 MiB"):
         minio_archive.read(bomb)
 
 
