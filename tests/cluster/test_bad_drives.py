@@ -298,9 +298,7 @@ def test_full_drives_refuse_writes_and_serve_reads(small_drives: DevCluster) -> 
     assert refused["ResponseMetadata"]["HTTPStatusCode"] == 507, refused
     assert refused["Error"]["Code"] == "StorageFull" and "full" in refused["Error"]["Message"]
     assert refused["ResponseMetadata"]["RetryAttempts"] == 0, "repeating it would not help"
-    world.until(
-        lambda: logged(world, "drive", "full", "disk1", "reserve_bytes"), "a line in the log"
-    )
+    world.until(lambda: logged(world, "drive full", "disk1", "reserve_bytes"), "a line in the log")
     assert "full" in world.run("status").stdout
     assert len(kept) >= 10
     for key, data in kept.items():

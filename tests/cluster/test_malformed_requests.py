@@ -29,8 +29,8 @@ def test_no_request_causes_a_server_error(world: DevCluster) -> None:
             continue
         upload = asker.prepare()
         for case in query_cases(row, upload):
-            answer = asker.check(case)
-            if destroys(row) and answer is not None and answer.status < 300:
+            response = asker.check(case)
+            if destroys(row) and response is not None and response.status < 300:
                 upload = asker.prepare()
     asker.prepare()
     for case in odd_paths():

@@ -72,7 +72,7 @@ def test_restart_all_keeps_the_processes_and_fails_no_write(world: DevCluster) -
     assert output.count("accepts writes again") == 4
     for node in world.numbers:
         assert world.processes[node].poll() is None
-        assert world.log(node).count('"the node serves"') == 2
+        assert world.log(node).count('"node serving"') == 2
         assert not open_files(world, node) & before[node], "inherited by the new start"
     assert len(writer.written) > 20 and writer.lost == []
     for key in writer.written:
@@ -87,4 +87,4 @@ def test_stop_exits_cleanly_and_a_second_node_is_refused(world: DevCluster) -> N
     other = world.name(2)
     output = world.command("node", "restart", other, code=1)
     assert "409 NodeNeeded" in output
-    assert world.processes[2].poll() is None and world.log(2).count('"the node serves"') == 2
+    assert world.processes[2].poll() is None and world.log(2).count('"node serving"') == 2

@@ -88,8 +88,8 @@ def test_no_node_crashes(tmp_path: Path) -> None:
             thread.join()
         assert all(process.poll() is None for process in world.processes.values())
         for node in world.numbers:
-            assert world.log(node).count('"the node serves"') == rounds + 1
-            assert "a renewed certificate is in use" in world.log(node)
+            assert world.log(node).count('"node serving"') == rounds + 1
+            assert "certificate reloaded" in world.log(node)
         print(f"{rounds} rounds, {len(writers.written)} objects, {len(writers.refused)} refused")
         assert writers.written and not writers.refused
         for key in writers.written:
