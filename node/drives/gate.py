@@ -11,7 +11,7 @@ DRIVE_UNRESPONSIVE_CHECK_S. The states are:
 - HUNG: a check timed out or the circuit breaker is open. Operations fail immediately, so that no client request
   serves as the probe. Three consecutive good checks make it ONLINE.
 - CONDEMNED: a sync or write failed. Operations are rejected, and the process is restarted and rereads the device
-  (node.storage_engine.recheck). Three good checks make it ONLINE.
+  (node.storage_engine.sync_failure_recovery). Three good checks make it ONLINE.
 - UNFORMATTED, FOREIGN, WRONG, CORRUPT: reported by the check. The drive itself rejects operations.
 
 A check that is still outstanding when the next is due, or that the breaker rejects, counts as another timeout. One
@@ -58,7 +58,7 @@ _FIRST_PROBE_S = 1.2  # after a drive is marked hung; its breaker admits a probe
 _SAMPLE = 8  # one in this many small operations is timed; bulk operations always are
 _LATE = drive_ops.encode(drive_ops.Failed(DriveFault.IO, "timed out"))
 _OPERATIONS: dict[int, str] = {
-    int(op.__struct_config__.tag): op.__name__ for op in drive_ops.DriveOp.__args__
+    int(op.__struct_config__.tag): drive_ops.label(op) for op in drive_ops.DriveOp.__args__
 }
 
 
@@ -118,7 +118,7 @@ class LocalDrive:
     drive_id: bytes
     state: DriveState
     detail: str
-    usage: drive_ops.Usage | None
+    usage: drive_ops.DriveUsage | None
     checked_at: float  # clock.monotonic() of the last good check; 0.0: never
     fault: str = ""  # the DriveFault of the last check, if it failed
 
@@ -136,7 +136,7 @@ class _MonitoredDrive:
         self.left_out = False  # the drive is not part of the known cluster
         self.state = DriveState.STARTING
         self.detail = ""
-        self.usage: drive_ops.Usage | None = None
+        self.usage: drive_ops.DriveUsage | None = None
         self.checked_at = 0.0
         self.fault = ""
         self.good = 0
@@ -356,7 +356,7 @@ class DriveGate:
     async def ask_at(
         self, index: int, op: drive_ops.DriveOp, *, deadline: float
     ) -> drive_ops.Reply:
-        """Like `ask`, but by index, for use before the id is known: FormatRead, FormatWrite and Check."""
+        """Like `ask`, but by index, for use before the id is known: FormatRead, FormatWrite, HealthCheck."""
         drive = self._drives[index]
         return _checked(await self._call(drive, NO_DRIVE, op, None, deadline, ()))
 
@@ -431,7 +431,7 @@ class DriveGate:
 
     def _check(self, drive: _MonitoredDrive) -> None:
         """Sends one check. `drive.check` stays set until the drive replies."""
-        frame = (drive.drive_id or NO_DRIVE) + drive_ops.encode(drive_ops.Check())
+        frame = (drive.drive_id or NO_DRIVE) + drive_ops.encode(drive_ops.HealthCheck())
 
         def begin() -> asyncio.Future[bytes]:
             sent = drive.service.submit(frame)
@@ -490,12 +490,12 @@ class DriveGate:
             return
         self._metrics.disk_check(seconds)
         reply = drive_ops.decode_reply(future.result())
-        if isinstance(reply, drive_ops.Usage):
+        if isinstance(reply, drive_ops.DriveUsage):
             self._good(drive, reply)
         elif isinstance(reply, drive_ops.Failed):
             self._bad(drive, reply)
 
-    def _good(self, drive: _MonitoredDrive, usage: drive_ops.Usage) -> None:
+    def _good(self, drive: _MonitoredDrive, usage: drive_ops.DriveUsage) -> None:
         was_full = drive.usage is not None and drive.usage.full
         drive.usage = usage
         if usage.full is not was_full:
@@ -580,7 +580,7 @@ class DriveGate:
 
 
 def _state_after_good_check(
-    drive: _MonitoredDrive, usage: drive_ops.Usage
+    drive: _MonitoredDrive, usage: drive_ops.DriveUsage
 ) -> tuple[DriveState, str]:
     """Returns the drive's state and, if it is not online, the reason."""
     if not usage.formatted:

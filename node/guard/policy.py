@@ -234,8 +234,8 @@ STREAMS = frozenset({"upload", "download"})
 
 
 def drive_operation_names() -> frozenset[str]:
-    """Returns the class name of every drive operation."""
-    return frozenset(op.__name__ for op in typing.get_args(drive_ops.DriveOp))
+    """Returns the label of every drive operation."""
+    return frozenset(drive_ops.label(op) for op in typing.get_args(drive_ops.DriveOp))
 
 
 def assert_tables(peer_methods: Iterable[str]) -> None:

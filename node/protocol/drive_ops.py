@@ -41,21 +41,21 @@ class DriveFault(enum.StrEnum):
 
 # ---- the commit protocol ---------------------------------------------------------------------------
 class Read(msgspec.Struct, array_like=True, frozen=True, tag=1):
-    """Reads a key's register, with inline shards if `inline` is set. Returns State."""
+    """Reads a key's register, with inline shards if `inline` is set. Returns KeyState."""
 
     key: bytes
     inline: bool = False
 
 
 class Fence(msgspec.Struct, array_like=True, frozen=True, tag=2):
-    """Raises a key's highest epoch. Synced. Returns State, without inline shards."""
+    """Raises a key's highest epoch. Synced. Returns KeyState, without inline shards."""
 
     key: bytes
     epoch: bytes
 
 
 class Commit(msgspec.Struct, array_like=True, frozen=True, tag=3):
-    """Stores an encoded record whose shard files are already staged. Synced. Returns Committed.
+    """Stores an encoded record whose shard files are already staged. Synced. Returns CommitVote.
 
     `view` is the sender's count of drive replacements in the set. A view below the adopted one fails with OLD_VIEW.
     """
@@ -78,7 +78,7 @@ class CommitCopy(msgspec.Struct, array_like=True, frozen=True, tag=45):
     view: int = 0
 
 
-class Mark(msgspec.Struct, array_like=True, frozen=True):
+class CommitNotice(msgspec.Struct, array_like=True, frozen=True):
     """A commit notification for one key. The slots in `missed` lack the version and are queued for repair."""
 
     key: bytes
@@ -86,16 +86,16 @@ class Mark(msgspec.Struct, array_like=True, frozen=True):
     missed: tuple[int, ...] = ()
 
 
-class Decided(msgspec.Struct, array_like=True, frozen=True, tag=4):
+class MarkCommitted(msgspec.Struct, array_like=True, frozen=True, tag=4):
     """Marks epochs as committed; durable within 1 s. Returns Done. A failed mark does not stop those in `also`."""
 
     key: bytes
     epoch: bytes
     missed: tuple[int, ...] = ()
-    also: tuple[Mark, ...] = ()
+    also: tuple[CommitNotice, ...] = ()
 
     @classmethod
-    def of(cls, marks: Sequence[Mark]) -> Decided:
+    def of(cls, marks: Sequence[CommitNotice]) -> MarkCommitted:
         """Builds the operation from one or more marks."""
         first = marks[0]
         return cls(first.key, first.epoch, first.missed, tuple(marks[1:]))
@@ -124,7 +124,7 @@ class Repair(msgspec.Struct, array_like=True, frozen=True, tag=6):
     bare: bool = False
 
 
-class Collect(msgspec.Struct, array_like=True, frozen=True, tag=7):
+class CollectTombstones(msgspec.Struct, array_like=True, frozen=True, tag=7):
     """Removes committed tombstones that are their key's only entry. Synced. Returns Done.
 
     A failure does not stop the tombstones in `also`.
@@ -135,7 +135,7 @@ class Collect(msgspec.Struct, array_like=True, frozen=True, tag=7):
     also: tuple[tuple[bytes, bytes], ...] = ()
 
 
-class Tombstones(msgspec.Struct, array_like=True, frozen=True, tag=9):
+class ListTombstones(msgspec.Struct, array_like=True, frozen=True, tag=9):
     """Lists collectable tombstones older than `before_s` on this drive's wall clock. Returns TombstonePage."""
 
     after: bytes = b""
@@ -143,7 +143,7 @@ class Tombstones(msgspec.Struct, array_like=True, frozen=True, tag=9):
     before_s: float = 0.0
 
 
-class Standing(msgspec.Struct, array_like=True, frozen=True, tag=17):
+class CheckTombstones(msgspec.Struct, array_like=True, frozen=True, tag=17):
     """Reports the state of each (key, epoch) tombstone. Returns TombstoneStates, or REBUILDING.
 
     The reply follows a flush, because commit flags are not synced on their own and a power failure could undo them.
@@ -176,7 +176,7 @@ class ScrubState(msgspec.Struct, array_like=True, frozen=True):
     faults: int = 0
 
 
-class ScrubMark(msgspec.Struct, array_like=True, frozen=True, tag=19):
+class SaveScrubState(msgspec.Struct, array_like=True, frozen=True, tag=19):
     """Saves scrub progress without a sync; lost progress is verified again. Returns Done."""
 
     state: ScrubState
@@ -189,13 +189,13 @@ class BucketFence(msgspec.Struct, array_like=True, frozen=True, tag=8):
     generation: int
 
 
-class Adopt(msgspec.Struct, array_like=True, frozen=True, tag=15):
-    """Rejects future commits that carry an older view of the set. Synced. Returns Promised."""
+class AdoptView(msgspec.Struct, array_like=True, frozen=True, tag=15):
+    """Rejects future commits that carry an older view of the set. Synced. Returns FenceState."""
 
     view: int
 
 
-class Promise(msgspec.Struct, array_like=True, frozen=True, tag=16):
+class RestoreFence(msgspec.Struct, array_like=True, frozen=True, tag=16):
     """Restores what a lost drive may have promised for a key that has no entries. Synced. Returns Done."""
 
     key: bytes
@@ -216,10 +216,10 @@ class Scan(msgspec.Struct, array_like=True, frozen=True, tag=10):
     delimiter: bytes = b""
     limit: int = 1000
     records: bool = False  # include the newest entry's full record
-    known: bytes = b""  # another drive's page digest; if it matches, the reply is Same
+    known: bytes = b""  # another drive's page digest; if it matches, the reply is DigestMatch
 
 
-class Entries(msgspec.Struct, array_like=True, frozen=True, tag=11):
+class ListEntries(msgspec.Struct, array_like=True, frozen=True, tag=11):
     """Lists all catalog keys after `after` with their newest epochs, for scans and rebuilds. Returns RawPage.
 
     With `epochs`, keys that have only a promise are included, with kind 0 and an empty `newest`.
@@ -231,7 +231,7 @@ class Entries(msgspec.Struct, array_like=True, frozen=True, tag=11):
     known: bytes = b""  # another drive's page digest; if it matches, the reply has only `same`
 
 
-class Pending(msgspec.Struct, array_like=True, frozen=True, tag=12):
+class ListPending(msgspec.Struct, array_like=True, frozen=True, tag=12):
     """Lists in-doubt writes, queued repairs or both. Returns PendingPage."""
 
     after: bytes = b""
@@ -240,7 +240,7 @@ class Pending(msgspec.Struct, array_like=True, frozen=True, tag=12):
     repairs: bool = True
 
 
-class Repaired(msgspec.Struct, array_like=True, frozen=True, tag=13):
+class MarkRepaired(msgspec.Struct, array_like=True, frozen=True, tag=13):
     """Removes `slots` (all if empty) from a key's repair entry at this or an older epoch. Returns Done.
 
     Drives may have queued different slots, so an entry is deleted only when it has none left.
@@ -251,7 +251,7 @@ class Repaired(msgspec.Struct, array_like=True, frozen=True, tag=13):
     slots: tuple[int, ...] = ()
 
 
-class Enqueue(msgspec.Struct, array_like=True, frozen=True, tag=14):
+class EnqueueRepair(msgspec.Struct, array_like=True, frozen=True, tag=14):
     """Queues a repair, for example after a read found corruption. Returns Done."""
 
     key: bytes
@@ -319,15 +319,15 @@ class ShardScan(msgspec.Struct, array_like=True, frozen=True, tag=26):
     max_bytes: int
 
 
-class ShardKeep(msgspec.Struct, array_like=True, frozen=True, tag=27):
+class ShardPin(msgspec.Struct, array_like=True, frozen=True, tag=27):
     """Postpones the deletion of unreferenced shard files that are still being read. Returns Done."""
 
     data_ids: tuple[bytes, ...]
 
 
 # ---- the drive itself ------------------------------------------------------------------------------
-class Check(msgspec.Struct, array_like=True, frozen=True, tag=30):
-    """The drive health check: writes, syncs and reads back a small file. Returns Usage."""
+class HealthCheck(msgspec.Struct, array_like=True, frozen=True, tag=30):
+    """The drive health check: writes, syncs and reads back a small file. Returns DriveUsage."""
 
 
 class FormatRead(msgspec.Struct, array_like=True, frozen=True, tag=31):
@@ -343,7 +343,7 @@ class FormatWrite(msgspec.Struct, array_like=True, frozen=True, tag=32):
     data: bytes
 
 
-class Filled(msgspec.Struct, array_like=True, frozen=True, tag=33):
+class FinishRebuild(msgspec.Struct, array_like=True, frozen=True, tag=33):
     """Ends a rebuild, so that the drive's "key absent" responses count again. Synced. Returns Done.
 
     `floor` is the highest floor of the drives that it was rebuilt from.
@@ -363,7 +363,7 @@ class IdentityWrite(msgspec.Struct, array_like=True, frozen=True, tag=41):
     data: bytes
 
 
-class Tallies(msgspec.Struct, array_like=True, frozen=True, tag=37):
+class ReadUsage(msgspec.Struct, array_like=True, frozen=True, tag=37):
     """Reads the usage counters of `buckets`, or one total if it is empty. Returns BucketUsages."""
 
     buckets: tuple[str, ...]
@@ -383,8 +383,8 @@ class Watermark(msgspec.Struct, array_like=True, frozen=True):
     number: int
 
 
-class Remember(msgspec.Struct, array_like=True, frozen=True, tag=42):
-    """Stores other drives' watermarks and checks this drive's own. Returns Remembered, or ROLLED_BACK.
+class StoreWatermarks(msgspec.Struct, array_like=True, frozen=True, tag=42):
+    """Stores other drives' watermarks and checks this drive's own. Returns RollbackStatus, or ROLLED_BACK.
 
     `pass_rollback_check` lets the drive serve keys, once enough nodes have responded.
     """
@@ -394,7 +394,7 @@ class Remember(msgspec.Struct, array_like=True, frozen=True, tag=42):
     include_others: bool = False
 
 
-class Believe(msgspec.Struct, array_like=True, frozen=True, tag=44):
+class AcceptRollback(msgspec.Struct, array_like=True, frozen=True, tag=44):
     """Returns a rolled-back drive to service, accepting the loss up to `watermarks`. Synced. Returns Done.
 
     Fails with BAD_REQUEST if the drive has not rolled back.
@@ -403,24 +403,40 @@ class Believe(msgspec.Struct, array_like=True, frozen=True, tag=44):
     watermarks: tuple[Watermark, ...]
 
 
-class Retire(msgspec.Struct, array_like=True, frozen=True, tag=36):
+class RetireContents(msgspec.Struct, array_like=True, frozen=True, tag=36):
     """Moves a damaged drive's contents aside. Synced. Returns Done, or BAD_REQUEST if the drive can be opened."""
 
 
-class Several(msgspec.Struct, array_like=True, frozen=True, tag=43):
+class Batch(msgspec.Struct, array_like=True, frozen=True, tag=43):
     """Runs encoded catalog operations in order. Returns BatchReply. Sent only to local drives, never to peers."""
 
     ops: tuple[bytes, ...]
 
 
 DriveOp = (
-    Read | Fence | Commit | Decided | Discard | Repair | Collect | BucketFence | Adopt | Promise
-    | Tombstones | Standing | Scan | Entries | Pending | Repaired | Enqueue
-    | StageOpen | StageWrite | StageSync | StageDrop | ShardRead | ShardCheck
-    | ShardScan | ShardKeep | Scrub | ScrubMark
-    | Check | FormatRead | FormatWrite | Filled | IdentityRead | IdentityWrite | Retire
-    | Tallies | Recount | Remember | Several | Believe | CommitCopy
+    Read | Fence | Commit | MarkCommitted | Discard | Repair | CollectTombstones | BucketFence
+    | AdoptView | RestoreFence | ListTombstones | CheckTombstones | Scan | ListEntries | ListPending
+    | MarkRepaired | EnqueueRepair | StageOpen | StageWrite | StageSync | StageDrop | ShardRead
+    | ShardCheck | ShardScan | ShardPin | Scrub | SaveScrubState | HealthCheck | FormatRead
+    | FormatWrite | FinishRebuild | IdentityRead | IdentityWrite | RetireContents | ReadUsage
+    | Recount | StoreWatermarks | Batch | AcceptRollback | CommitCopy
 )  # fmt: skip
+
+# Metric labels and policy rows use the names under which these operations were released.
+_LABELS = {
+    "MarkCommitted": "Decided", "CollectTombstones": "Collect", "ListTombstones": "Tombstones",
+    "CheckTombstones": "Standing", "AdoptView": "Adopt", "RestoreFence": "Promise",
+    "ListEntries": "Entries", "ListPending": "Pending", "MarkRepaired": "Repaired",
+    "EnqueueRepair": "Enqueue", "ShardPin": "ShardKeep", "HealthCheck": "Check",
+    "FinishRebuild": "Filled", "ReadUsage": "Tallies", "StoreWatermarks": "Remember",
+    "AcceptRollback": "Believe", "RetireContents": "Retire", "Batch": "Several",
+    "SaveScrubState": "ScrubMark",
+}  # fmt: skip
+
+
+def label(kind: type) -> str:
+    """Returns the name of a drive operation in metrics and in node.guard.policy."""
+    return _LABELS.get(kind.__name__, kind.__name__)
 
 
 # ---- replies ----
@@ -433,7 +449,7 @@ class Done(msgspec.Struct, array_like=True, frozen=True, tag=101):
     pass
 
 
-class HeldEntry(msgspec.Struct, array_like=True, frozen=True):
+class StoredEntry(msgspec.Struct, array_like=True, frozen=True):
     epoch: bytes
     base: bytes
     decided: bool
@@ -442,15 +458,15 @@ class HeldEntry(msgspec.Struct, array_like=True, frozen=True):
     bare: bool = False  # stored by a repair without its inline shard
 
 
-class State(msgspec.Struct, array_like=True, frozen=True, tag=102):
+class KeyState(msgspec.Struct, array_like=True, frozen=True, tag=102):
     """A key's register: highest epoch (at least the floor, if empty), the drive's floor, and entries by epoch."""
 
     highest: bytes
     floor: bytes
-    entries: tuple[HeldEntry, ...] = ()
+    entries: tuple[StoredEntry, ...] = ()
 
 
-class Committed(msgspec.Struct, array_like=True, frozen=True, tag=103):
+class CommitVote(msgspec.Struct, array_like=True, frozen=True, tag=103):
     """A drive's vote on a commit. If rejected, `highest` is the blocking epoch or `bucket_gone` is set.
 
     A non-zero `recalls_ms` means that the drive remembers superseded epochs only that far back. It may have
@@ -464,10 +480,10 @@ class Committed(msgspec.Struct, array_like=True, frozen=True, tag=103):
 
 
 class RepairDone(msgspec.Struct, array_like=True, frozen=True, tag=104):
-    verdict: int  # node.protocol.register.Repaired
+    verdict: int  # node.protocol.register.RepairTransition
 
 
-class Listed(msgspec.Struct, array_like=True, frozen=True):
+class ListingEntry(msgspec.Struct, array_like=True, frozen=True):
     """A listing entry. `kind` is 0 (common prefix, with its first object's epoch), 1 (object) or 2 (tombstone)."""
 
     key: bytes
@@ -484,11 +500,11 @@ class Listed(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Page(msgspec.Struct, array_like=True, frozen=True, tag=105):
-    entries: tuple[Listed, ...]
+    entries: tuple[ListingEntry, ...]
     more: bool
 
 
-class Same(msgspec.Struct, array_like=True, frozen=True, tag=116):
+class DigestMatch(msgspec.Struct, array_like=True, frozen=True, tag=116):
     """The drive's page has the same writes, committed or not, as the digest in the request."""
 
 
@@ -528,7 +544,7 @@ class Count(msgspec.Struct, array_like=True, frozen=True, tag=108):
     count: int
 
 
-class Usage(msgspec.Struct, array_like=True, frozen=True, tag=109):
+class DriveUsage(msgspec.Struct, array_like=True, frozen=True, tag=109):
     total_bytes: int
     free_bytes: int
     keys_estimate: int
@@ -546,7 +562,7 @@ class Usage(msgspec.Struct, array_like=True, frozen=True, tag=109):
     formatted: bool = True
 
 
-class Promised(msgspec.Struct, array_like=True, frozen=True, tag=111):
+class FenceState(msgspec.Struct, array_like=True, frozen=True, tag=111):
     """A drive's promises across keys: its floor and each bucket's fenced generation."""
 
     floor: bytes
@@ -623,7 +639,7 @@ class Blob(msgspec.Struct, array_like=True, frozen=True, tag=110):
     data: bytes
 
 
-class Remembered(msgspec.Struct, array_like=True, frozen=True, tag=119):
+class RollbackStatus(msgspec.Struct, array_like=True, frozen=True, tag=119):
     """Whether the drive has passed the rollback check, its own watermark, and optionally the others it stores."""
 
     rollback_checked: bool
@@ -632,15 +648,15 @@ class Remembered(msgspec.Struct, array_like=True, frozen=True, tag=119):
 
 
 class BatchReply(msgspec.Struct, array_like=True, frozen=True, tag=120):
-    """The encoded replies to Several, in order."""
+    """The encoded replies to Batch, in order."""
 
     replies: tuple[bytes, ...]
 
 
 Reply = (
-    Failed | Done | State | Committed | RepairDone | Page | RawPage | PendingPage
-    | Count | Usage | Blob | Promised | TombstoneStates | TombstonePage
-    | ScrubPage | ShardScanned | Same | BucketUsages | Recounted | Remembered | BatchReply
+    Failed | Done | KeyState | CommitVote | RepairDone | Page | RawPage | PendingPage
+    | Count | DriveUsage | Blob | FenceState | TombstoneStates | TombstonePage
+    | ScrubPage | ShardScanned | DigestMatch | BucketUsages | Recounted | RollbackStatus | BatchReply
 )  # fmt: skip
 
 # Bound methods, not wrappers, because they run for every key on every drive. Decoders raise msgspec.MsgspecError.
@@ -649,20 +665,20 @@ decode_op: Callable[[bytes | memoryview], DriveOp] = msgspec.msgpack.Decoder(Dri
 decode_reply: Callable[[bytes | memoryview], Reply] = msgspec.msgpack.Decoder(Reply).decode
 
 
-def digest(page: Page) -> bytes:
+def listing_digest(page: Page) -> bytes:
     """Returns the digest for Scan.known, over each key or common prefix and its newest epoch."""
     names = [
         entry.key + entry.epoch if entry.kind else entry.key + b"\xff" + entry.epoch
         for entry in page.entries
     ]
-    return digest_of(names, more=page.more)
+    return page_digest(names, more=page.more)
 
 
-def raw_digest(page: RawPage) -> bytes:
-    """Returns the digest for Entries.known."""
-    return digest_of([entry.key + entry.newest for entry in page.entries], more=page.more)
+def entries_digest(page: RawPage) -> bytes:
+    """Returns the digest for ListEntries.known."""
+    return page_digest([entry.key + entry.newest for entry in page.entries], more=page.more)
 
 
-def digest_of(names: Iterable[bytes], *, more: bool) -> bytes:
+def page_digest(names: Iterable[bytes], *, more: bool) -> bytes:
     """Returns the digest of a page whose `names` are each key followed by its newest epoch."""
     return xxh3_128_digest(b"".join(names), seed=more)

@@ -3,7 +3,7 @@
     frame := length (u32, big endian, of what follows) call (u32) drive id (16 bytes) operation
     reply := length (u32, big endian, of what follows) call (u32) encoded reply
 
-The drive id ensures that a frame meant for a replaced drive is rejected. FormatRead, FormatWrite and Check accept
+The drive id ensures that a frame meant for a replaced drive is rejected. FormatRead, FormatWrite and HealthCheck accept
 the zero id, because the caller may not know the id yet. The process exits when its socket closes.
 """
 

@@ -1,4 +1,4 @@
-"""Executes the Several operation, which carries many catalog operations in one message."""
+"""Executes the Batch operation, which carries many catalog operations in one message."""
 
 from __future__ import annotations
 

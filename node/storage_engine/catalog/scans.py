@@ -12,13 +12,13 @@ from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol.drive_ops import DriveFault
 from node.protocol.register import Entry
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog, data_ids
 from node.storage_engine.faults import DriveError
 
 MAX_PAGE = 10_000
 _MAX_TOMBSTONES_SEEN = 5_000  # rows examined per request
-_MAX_PAGE_DATA = 20_000  # shard files listed per Entries page
+_MAX_PAGE_DATA = 20_000  # shard files listed per ListEntries page
 
 
 class ScanOps:
@@ -45,20 +45,22 @@ class ScanOps:
 
     def _digest(self, op: drive_ops.Scan) -> bytes:
         """Returns the digest of a page without common prefixes, at a sixth of the cost of building it."""
-        base = rows.REGISTER + op.bucket.encode() + b"\0"
+        base = row_format.REGISTER + op.bucket.encode() + b"\0"
         skip, limit = len(base), min(max(op.limit, 0), MAX_PAGE)
-        walk = self._catalog.engine.scan(base + _start(op), rows.after(base + op.prefix))
+        walk = self._catalog.engine.scan(base + _start(op), row_format.after(base + op.prefix))
         newest = (
-            row[skip:] + epoch for row, value in walk if (epoch := rows.newest_epoch(row, value))
+            row[skip:] + epoch
+            for row, value in walk
+            if (epoch := row_format.newest_epoch(row, value))
         )
         names = list(islice(newest, limit + 1))
         return drive_ops.page_digest(names[:limit], more=len(names) > limit)
 
     def _page(self, op: drive_ops.Scan) -> drive_ops.Page:
-        base = rows.REGISTER + op.bucket.encode() + b"\0"
+        base = row_format.REGISTER + op.bucket.encode() + b"\0"
         prefix, delimiter = op.prefix, op.delimiter
         limit = min(max(op.limit, 0), MAX_PAGE)
-        cursor = self._catalog.engine.cursor(rows.after(base + prefix))
+        cursor = self._catalog.engine.cursor(row_format.after(base + prefix))
         cursor.seek(base + _start(op))
         in_doubt = self._catalog.in_doubt
         skip = len(base)
@@ -71,7 +73,7 @@ class ScanOps:
             )
             if full and not _splits_group(listed, row[skip:], op):
                 return drive_ops.Page(tuple(listed), True)
-            entries = rows.decode_register(row, value).entries
+            entries = row_format.decode_register(row, value).entries
             if not entries:
                 cursor.next()
                 continue
@@ -85,7 +87,7 @@ class ScanOps:
                 if cut >= 0:
                     common = key[: cut + len(delimiter)]
                     listed.append(drive_ops.ListingEntry(common, 0, newest.epoch))
-                    beyond = rows.after(common)
+                    beyond = row_format.after(common)
                     if not beyond:
                         return drive_ops.Page(tuple(listed), False)
                     cursor.seek(base + beyond)
@@ -117,21 +119,21 @@ class ScanOps:
         return drive_ops.RawPage(tuple(found), catalog.floor, more), catalog.anything_unsynced()
 
     def _all_keys(self, op: drive_ops.ListEntries) -> Iterator[tuple[bytes, bytes]]:
-        start = rows.REGISTER + (op.after + b"\0" if op.after else b"")
-        return self._catalog.engine.scan(start, rows.after(rows.REGISTER))
+        start = row_format.REGISTER + (op.after + b"\0" if op.after else b"")
+        return self._catalog.engine.scan(start, row_format.after(row_format.REGISTER))
 
     def _raw_digest(self, op: drive_ops.ListEntries) -> bytes:
-        """Returns the digest of an Entries page, at a fraction of the cost of building it."""
+        """Returns the digest of a ListEntries page, at a fraction of the cost of building it."""
         limit = min(max(op.limit, 0), MAX_PAGE)
         names: list[bytes] = []
         for row, value in self._all_keys(op):
             if len(names) >= limit:
                 return drive_ops.page_digest(names, more=True)
             try:
-                rows.unseal(row, value)  # a corrupt row must not match the intact one
-                if rows.is_bare(row, value):
+                row_format.unseal(row, value)  # a corrupt row must not match the intact one
+                if row_format.is_bare(row, value):
                     names.append(row[1:])
-                elif epoch := rows.newest_epoch(row, value):
+                elif epoch := row_format.newest_epoch(row, value):
                     names.append(row[1:] + epoch)
             except DriveError:
                 names.append(row[1:])
@@ -140,7 +142,7 @@ class ScanOps:
     def _raw(self, row: bytes, value: bytes, *, epochs: bool) -> drive_ops.RawEntry | None:
         key = row[1:]
         try:
-            register = rows.decode_register(row, value)
+            register = row_format.decode_register(row, value)
             if not register.entries:
                 return (
                     drive_ops.RawEntry(key, register.highest, b"", False, 0, False)
@@ -151,7 +153,7 @@ class ScanOps:
             record = rec.decode(newest.record)
         except (DriveError, rec.RecordError):
             return drive_ops.RawEntry(key, ep.ZERO, b"", False, 0, False)
-        if newest.shard == rows.SHARD_LOST:
+        if newest.shard == row_format.SHARD_LOST:
             return drive_ops.RawEntry(key, register.highest, b"", False, 0, False)
         data = [(data_id, self._catalog.size_of(data_id)) for data_id in sorted(data_ids(record))]
         decided = newest.epoch not in self._catalog.in_doubt.get(key, ())
@@ -165,11 +167,11 @@ class ScanOps:
         catalog = self._catalog
         catalog.write_out()
         limit = min(max(op.limit, 1), MAX_PAGE)
-        start = rows.TOMBSTONE + (op.after + b"\0" if op.after else b"")
+        start = row_format.TOMBSTONE + (op.after + b"\0" if op.after else b"")
         found: list[tuple[bytes, bytes, float]] = []
         after = b""
         for seen, (row, value) in enumerate(
-            catalog.engine.scan(start, rows.after(rows.TOMBSTONE)), start=1
+            catalog.engine.scan(start, row_format.after(row_format.TOMBSTONE)), start=1
         ):
             key = row[1:]
             since_s = self._since(row, value)
@@ -199,7 +201,7 @@ class ScanOps:
     @staticmethod
     def _since(row: bytes, value: bytes) -> float:
         try:
-            return rows.decode_since(row, value)
+            return row_format.decode_since(row, value)
         except DriveError:
             return 0.0  # only a hint, so it is safe to treat as old
 
@@ -208,11 +210,11 @@ class ScanOps:
         catalog = self._catalog
         catalog.write_out()
         limit = min(max(op.limit, 1), MAX_PAGE)
-        start = rows.QUEUE + (op.after + b"\0" if op.after else b"")
-        queued: dict[bytes, rows.QueueRow] = {}
+        start = row_format.QUEUE + (op.after + b"\0" if op.after else b"")
+        queued: dict[bytes, row_format.QueueRow] = {}
         writes: list[bytes] = []
         if op.repairs and catalog.queue_depth:
-            for row, value in catalog.engine.scan(start, rows.after(rows.QUEUE)):
+            for row, value in catalog.engine.scan(start, row_format.after(row_format.QUEUE)):
                 if (entry := catalog.queue_entry(row, value)) is not None:
                     queued[row[1:]] = entry
                 if len(queued) > limit:
@@ -250,7 +252,7 @@ def _start(op: drive_ops.Scan) -> bytes:
     if op.delimiter and op.after.startswith(op.prefix):
         cut = op.after.find(op.delimiter, len(op.prefix))
         if cut >= 0 and cut + len(op.delimiter) == len(op.after):
-            return rows.after(op.after) or op.after + b"\0"
+            return row_format.after(op.after) or op.after + b"\0"
     return op.after + b"\0"
 
 
@@ -270,7 +272,7 @@ def _splits_group(
 
 def _listed(
     key: bytes,
-    newest: rows.EntryRow,
+    newest: row_format.EntryRow,
     record: rec.Record | rec.Summary,
     *,
     decided: bool,

@@ -20,14 +20,14 @@ from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault, Watermark
 from node.protocol.watermarks import Watermarks
 from node.storage_engine.ack_record import AckRecord
-from node.storage_engine.catalog import rows
+from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.faults import DriveError
 
 DRIVE_INCARNATIONS_KEPT = 1000  # watermarks of older incarnations are ignored
-ROW_INCARNATIONS = rows.META + b"openings"
-ROW_WATERMARKS = rows.META + b"watermarks"
+ROW_INCARNATIONS = row_format.META + b"openings"
+ROW_WATERMARKS = row_format.META + b"watermarks"
 
 _NO_INCARNATION = 0
 
@@ -48,7 +48,9 @@ class WatermarkStore:
         self._ack_record = ack_record
         self._known = Watermarks(self._stored())
         row = catalog.get(ROW_INCARNATIONS)
-        before = () if row is None else _incarnations.decode(rows.unseal(ROW_INCARNATIONS, row))
+        before = (
+            () if row is None else _incarnations.decode(row_format.unseal(ROW_INCARNATIONS, row))
+        )
         # A restarted drive process continues the incarnation.
         if ack_record.rollback_checked and before:
             self.incarnation = before[-1][0]
@@ -59,7 +61,7 @@ class WatermarkStore:
         ended += [(name, found) for name, _ in before[-1:]]
         kept = [*ended, (self.incarnation, found)][-DRIVE_INCARNATIONS_KEPT:]
         self._ends = dict(kept[:-1])
-        catalog.put(ROW_INCARNATIONS, rows.seal(ROW_INCARNATIONS, _encoder.encode(kept)))
+        catalog.put(ROW_INCARNATIONS, row_format.seal(ROW_INCARNATIONS, _encoder.encode(kept)))
         catalog.write_out()
         catalog.engine.flush()
 
@@ -72,12 +74,12 @@ class WatermarkStore:
         if row is None:
             return ()
         try:
-            return _watermarks.decode(rows.unseal(ROW_WATERMARKS, row))
+            return _watermarks.decode(row_format.unseal(ROW_WATERMARKS, row))
         except (DriveError, msgspec.MsgspecError):
             return ()  # other drives also store them
 
     def remember(self, op: drive_ops.StoreWatermarks) -> tuple[drive_ops.Reply, bool]:
-        """Handles Remember. Raises DriveError(ROLLED_BACK) if a watermark is ahead of this drive."""
+        """Handles StoreWatermarks. Raises DriveError(ROLLED_BACK) if a watermark is ahead of this drive."""
         others = [mark for mark in op.watermarks if mark.drive != self._drive_id]
         for mark in op.watermarks:
             if mark.drive == self._drive_id:
@@ -85,7 +87,7 @@ class WatermarkStore:
         news = self._known.learn_all(others)
         if news:
             encoded = _encoder.encode(tuple(self._known))
-            self._catalog.put(ROW_WATERMARKS, rows.seal(ROW_WATERMARKS, encoded))
+            self._catalog.put(ROW_WATERMARKS, row_format.seal(ROW_WATERMARKS, encoded))
         if op.pass_rollback_check:
             self._ack_record.pass_rollback_check()
         mine = Watermark(self._drive_id, self.incarnation, self._ack_record.acknowledged)
@@ -101,7 +103,9 @@ class WatermarkStore:
             return  # older than every listed incarnation
         if knew is not None and mark.number <= knew:
             return
-        engine.write({rows.ROW_ROLLED_BACK: rows.seal(rows.ROW_ROLLED_BACK, b"")}, {})
+        engine.write(
+            {row_format.ROW_ROLLED_BACK: row_format.seal(row_format.ROW_ROLLED_BACK, b"")}, {}
+        )
         engine.flush()
         lost = "all writes since its last start" if knew is None else f"{mark.number - knew} writes"
         raise rolled_back_error(lost, condemns=True)
@@ -110,7 +114,7 @@ class WatermarkStore:
 def accept_rollback(engine: Engine, marks: Iterable[Watermark]) -> None:
     """Accepts the data loss by raising the recorded ends to `marks` and clearing the rollback flag."""
     row = engine.get(ROW_INCARNATIONS)
-    openings = () if row is None else _incarnations.decode(rows.unseal(ROW_INCARNATIONS, row))
+    openings = () if row is None else _incarnations.decode(row_format.unseal(ROW_INCARNATIONS, row))
     ends = dict(openings[:-1]) | {name: engine.sequence() for name, _ in openings[-1:]}
     for mark in marks:
         ends[mark.incarnation] = max(mark.number, ends.get(mark.incarnation, 0))
@@ -119,8 +123,8 @@ def accept_rollback(engine: Engine, marks: Iterable[Watermark]) -> None:
     ]  # the last entry is the open incarnation
     engine.write(
         {
-            rows.ROW_ROLLED_BACK: None,
-            ROW_INCARNATIONS: rows.seal(ROW_INCARNATIONS, _encoder.encode(kept)),
+            row_format.ROW_ROLLED_BACK: None,
+            ROW_INCARNATIONS: row_format.seal(ROW_INCARNATIONS, _encoder.encode(kept)),
         },
         {},
     )
