@@ -24,7 +24,7 @@ from node.admin_api.errors import LoginRefused, NotLoggedIn, TooManyAttempts
 from node.admin_api.models import Credentials
 from node.admin_api.services import Services, deadline_of
 from node.errors import CodedError, HoldfastError
-from node.http.proxies import sender
+from node.http.proxies import client_origin
 from node.iam_api.local_client import AuthorizedDirectory
 from node.identity.callers import Caller, Credential
 from node.observe import audit
@@ -176,7 +176,7 @@ class AccessControl:
         return session.read(session.join(self.scheme(request), request.cookies))
 
     def scheme(self, request: Request) -> str:
-        return sender(request.scope, self._services.settings.trusted_proxies).scheme
+        return client_origin(request.scope, self._services.settings.trusted_proxies).scheme
 
     def s3_url(self, request: Request) -> str:
         """Returns the S3 endpoint for the browser: the configured URL, or the request's host with the S3 port."""

@@ -12,7 +12,7 @@ from node.app.machine import App
 from node.config.settings import Settings
 from node.errors import ConfigError, Unavailable
 from node.http.asgi import Receive, Scope, Send
-from node.http.proxies import sender
+from node.http.proxies import client_origin
 from node.observe import audit
 from node.observe.audit import AuditRecord
 from node.observe.audit_log import AuditLog, Outbox, PlainFile, to_syslog, to_webhook
@@ -92,7 +92,7 @@ class AuditMiddleware:
         record = AuditRecord(
             time=datetime.fromtimestamp(self._clock.now(), UTC).isoformat(timespec="milliseconds"),
             node=self._settings.node,
-            client=sender(scope, self._settings.trusted_proxies)[0],
+            client=client_origin(scope, self._settings.trusted_proxies)[0],
             method=scope["method"],
             path=scope["raw_path"].decode("latin-1"),
             agent=headers.get(b"user-agent", b"").decode("latin-1"),

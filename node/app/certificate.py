@@ -12,7 +12,7 @@ from node.observe.metrics import Metrics
 from node.rpc.client import PeerClient
 from node.runtime.ports import Clock
 from node.runtime.tls import Certificates
-from node.runtime.tls_diagnosis import fault_between, own_fault
+from node.runtime.tls_diagnosis import local_certificate_problem, peer_certificate_problem
 
 CHECK_INTERVAL_S = 5.0
 
@@ -71,13 +71,15 @@ class CertificateMonitor:
         """Checks this node's certificate, then the TLS connection to each unreachable peer."""
         mine, found = self._certificates, {}
         host = self._me.rpartition(":")[0].strip("[]")
-        if own := await self._cpu.run(own_fault, mine, host):
+        if own := await self._cpu.run(local_certificate_problem, mine, host):
             found[self._me] = (
                 f"peers reject the certificate of {self._me} (HOLDFAST_TLS_CERTIFICATE): {own}"
             )
         else:
-            for peer, trouble in self._peers.troubles().items():
-                if trouble.reason == "unreachable" and (why := await fault_between(mine, peer)):
+            for peer, trouble in self._peers.link_failures().items():
+                if trouble.reason == "unreachable" and (
+                    why := await peer_certificate_problem(mine, peer)
+                ):
                     found[peer] = f"cannot connect to {peer}: {why}"
         for node, fault in found.items():
             if self.faults.get(node) != fault:

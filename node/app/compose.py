@@ -37,7 +37,7 @@ from node.drives.gate import DriveGate, DriveService, DriveState, LocalDrive
 from node.drives.startup_classification import DriveProbe
 from node.errors import CannotListen, HoldfastError, Unavailable
 from node.guard.guard import Guard
-from node.guard.memory_budget import divide
+from node.guard.memory_budget import split_memory_limit
 from node.identity.openid import TokenVerifier
 from node.limits import (
     DRAIN_S,
@@ -136,7 +136,7 @@ class Node:
             keys=ClusterKeys(secret.value.encode(), previous.value.encode() if previous else None),
         )
         roster = IncarnationTable()
-        self.memory = divide(settings.memory_limit_bytes, settings.workers)
+        self.memory = split_memory_limit(settings.memory_limit_bytes, settings.workers)
         self.arena = machine.arena(self.memory.arena_bytes)
         drives = DriveSettings(
             relaxed=settings.durability == "relaxed",
@@ -186,7 +186,7 @@ class Node:
             observer=self.metrics.guard,
             roster=roster,
         )
-        self.guard.ask_before_opening(lambda target: self.membership.may_open(target, self.guard))
+        self.guard.set_open_veto(lambda target: self.membership.may_open(target, self.guard))
         self.drives = ClusterDriveAccess(settings.node, self.gate, self.peers)
         self.bootstrap = Bootstrap(
             settings=settings,
@@ -247,7 +247,7 @@ class Node:
         """Opens the ports and starts cluster bootstrap. Raises CannotListen if a port is unavailable."""
         self.gate.start()
         self.membership.on_change(self.on_member)
-        self.peers.on_trouble(self._on_trouble)
+        self.peers.on_link_failure(self._on_trouble)
         self.gate.on_state(self.on_drive)
         self.gate.on_full(self._on_full)
         host, port = self.settings.peer_listen

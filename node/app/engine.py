@@ -268,7 +268,7 @@ class Engine:
         for peer in membership.alive():
             nothing = SetMember(peer, (), ())
             fan_out.add(peer, self.cluster.run_ops(nothing, (), deadline=deadline))
-        await fan_out.all_but(membership.is_quiet)
+        await fan_out.until_only_quiet_pending(membership.is_quiet)
 
     def adopt(self, topology: Topology, drives: tuple[DriveProbe, ...]) -> None:
         """Applies a changed topology (drives, pools or nodes) while requests continue."""
@@ -279,7 +279,7 @@ class Engine:
             self.identity.resize(len(topology.lock_servers))
         self._bind(topology)
         for finding in drives:
-            if finding.is_another:
+            if finding.is_wrong_drive:
                 self._node.gate.bind(finding.drive, b"")
 
     def _bind(self, topology: Topology) -> None:

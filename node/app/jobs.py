@@ -147,7 +147,7 @@ def per_process_jobs(engine: Engine) -> tuple[Job, ...]:
         Job(
             "readings",
             SHARD_KEEP_INTERVAL_S,
-            engine.data_path.sources.active_reads.renew_keeps,
+            engine.data_path.sources.active_reads.renew_holds,
             engine.data_path.sources.active_reads.is_due,
         ),
         job("access_log", ACCESS_LOG_INTERVAL_S, engine.objects.cases.access_log.deliver),

@@ -16,7 +16,7 @@ from node.runtime.drive_client import DriveProcess, DriveSettings
 from node.runtime.grpc_wire import GrpcHeartbeatSender, GrpcServer, GrpcWire
 from node.runtime.http_client import HttpClient, HttpResponse, fetch, post
 from node.runtime.memory_usage import used_bytes
-from node.runtime.mounts import may_be_taken
+from node.runtime.mounts import may_adopt_drive
 from node.runtime.ports import Clock, HeartbeatSender, Rng, Wire, WireStream
 from node.runtime.smart import expects_to_fail
 from node.runtime.system import SystemClock, SystemRng, ThreadCpu
@@ -108,7 +108,7 @@ def system_machine(files: TlsFiles | None = None) -> Machine:
         drive=DriveProcess,
         peer_server=partial(GrpcServer, certificates=for_peers),
         web_server=partial(HttpServer, refusal=refusal, tls=for_clients),
-        may_be_taken=may_be_taken,
+        may_be_taken=may_adopt_drive,
         certificates=certificates,
         smart=expects_to_fail,
         memory=used_bytes,

@@ -39,7 +39,7 @@ from node.drives.format import Format, decode_format
 from node.errors import ConfigError, TargetFailed
 from node.iam_api.api import QueryApi
 from node.identity.drive_copies import DriveCopies
-from node.identity.replica import announced
+from node.identity.replica import decode_announcement
 from node.limits import (
     ARCHIVE_BYTES,
     CERTIFICATE_CHECK_INTERVAL_S,
@@ -153,7 +153,7 @@ class Worker(Node):
 
     async def _on_identity(self, payload: bytes) -> bytes:
         # From now on, no request is authenticated against an older version.
-        self.announced_identities = max(self.announced_identities, announced(payload))
+        self.announced_identities = max(self.announced_identities, decode_announcement(payload))
         if self.engine is None or not self.engine.started:
             return b""  # the identities have not been loaded yet
         return await self.engine.identity.handle_announcement(payload)
@@ -178,7 +178,7 @@ class Worker(Node):
         await self._listen(self.s3, *self.settings.s3_listen)
         self._spawn(self._tick_loop())
 
-    async def until_lost(self) -> None:
+    async def wait_for_main_exit(self) -> None:
         """Waits until the main process has exited."""
         assert self._main is not None
         await asyncio.shield(self._main.lost)

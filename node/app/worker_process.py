@@ -65,7 +65,7 @@ def serve(settings: Settings, message: bytes, descriptors: list[int]) -> None:
         freeze_gc()
         ends: list[asyncio.Future[Any]] = [
             asyncio.ensure_future(each)
-            for each in (worker.until_lost(), worker.until_failed(), worker.stopping.wait())
+            for each in (worker.wait_for_main_exit(), worker.until_failed(), worker.stopping.wait())
         ]
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         if ends[0].done():

@@ -37,8 +37,8 @@ class CorruptionReportingReader:
         self._report = report
 
     @property
-    def least_bytes(self) -> int:
-        return self._reading.least_bytes
+    def min_memory_bytes(self) -> int:
+        return self._reading.min_memory_bytes
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         try:

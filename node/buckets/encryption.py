@@ -119,7 +119,7 @@ class Encrypter:
 
         A caller that stores a body before it commits asks for a `provisional` key, and calls `renewed` afterwards.
         """
-        wanted = wanted or default_of(info)
+        wanted = wanted or default_encryption(info)
         if wanted is None:
             return None
         key = self._rng.bytes(KEY_BYTES)
@@ -192,7 +192,7 @@ def check_customer_key(record: Record, customer_key: bytes, *, writes: bool = Fa
 _KEPT = (METHOD, WRAPPED, KEY_ID, CONTEXT, KEY_MD5)
 
 
-def default_of(info: BucketInfo) -> Encryption | None:
+def default_encryption(info: BucketInfo) -> Encryption | None:
     """Returns the bucket's default encryption. The setting is a method and an optional key id."""
     method, _, key_id = info.settings.get(DEFAULT_ENCRYPTION, "").partition(" ")
     return Encryption(method=method, key_id=key_id) if method else None
@@ -220,7 +220,7 @@ def key_metadata(record: Record) -> dict[str, str]:
     return {name: record.system[name] for name in _KEPT if name in record.system}
 
 
-def completed(upload: Record, parts: Iterable[Record]) -> dict[str, str]:
+def multipart_annotations(upload: Record, parts: Iterable[Record]) -> dict[str, str]:
     """Returns the encryption annotations of a completed multipart upload. `parts` must be in order."""
     if METHOD not in upload.system:
         return {}
@@ -241,8 +241,8 @@ class DecryptingReader:
         self._seals = [seals[at : at + _SEAL_BYTES] for at in range(0, len(seals), _SEAL_BYTES)]
 
     @property
-    def least_bytes(self) -> int:
-        return 2 * self._sealed.least_bytes
+    def min_memory_bytes(self) -> int:
+        return 2 * self._sealed.min_memory_bytes
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         """Yields plaintext. A part that is read completely is authenticated before its last chunk."""

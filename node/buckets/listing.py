@@ -41,7 +41,7 @@ class _PageEnd:
     @property
     def position(self) -> tuple[bytes, int]:
         """The sort position. A common prefix sorts after all of its keys, where its scan resumes."""
-        return (_behind(self.key), 0) if self.group else (self.key, 1)
+        return (_prefix_upper_bound(self.key), 0) if self.group else (self.key, 1)
 
     def covers(self, key: bytes, group: bool) -> bool:
         """Returns whether the page covers a name. A common prefix counts from its start: any key may prove it."""
@@ -277,7 +277,7 @@ def _nearest(reaches: Iterable[_PageEnd]) -> _PageEnd | None:
     return min(reaches, key=lambda reach: reach.position, default=None)
 
 
-def _behind(group: bytes) -> bytes:
+def _prefix_upper_bound(group: bytes) -> bytes:
     """Returns the smallest byte string above every key with this prefix. In UTF-8 the last byte cannot overflow."""
     return group[:-1] + bytes((group[-1] + 1,))
 
@@ -307,6 +307,6 @@ def _shown(name: str, entry: drive_ops.ListingEntry) -> ListedObject:
     )
 
 
-def decoded(entry: drive_ops.ListingEntry) -> records.Record:
+def decode_entry_record(entry: drive_ops.ListingEntry) -> records.Record:
     """Decodes the record of an entry from a scan with records."""
     return records.decode(entry.record)

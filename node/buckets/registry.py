@@ -171,7 +171,7 @@ class BucketRegistry:
             for peer in left:
                 call = self._cluster.peers.call(peer, Method.BUCKET, notice, deadline=until)
                 notices.add(peer, call)
-            await notices.all_but(self._cluster.is_unresponsive)
+            await notices.until_only_quiet_pending(self._cluster.is_unresponsive)
             left = {peer for peer in notices.errors if not self._cluster.is_unresponsive(peer)}
             left &= set(alive())
             if left:
@@ -373,7 +373,7 @@ class BucketRegistry:
         return fenced
 
 
-async def renewed(
+async def retry_if_bucket_stale(
     buckets: BucketRegistry,
     info: BucketInfo,
     attempt: Callable[[BucketInfo], Awaitable[T]],
@@ -389,7 +389,7 @@ async def renewed(
     return await attempt(info)
 
 
-async def write_renewed(
+async def write_with_bucket_retry(
     writer: Coordinator,
     buckets: BucketRegistry,
     view: SetView,
@@ -404,7 +404,7 @@ async def write_renewed(
     former: SetView | None = None,
     deadline: float,
 ) -> Record | None:
-    """Runs Coordinator.write under a bucket generation that may be stale (see `renewed`)."""
+    """Runs Coordinator.write under a bucket generation that may be stale (see `retry_if_bucket_stale`)."""
 
     async def attempt(known: BucketInfo) -> Record | None:
         return await writer.write(
@@ -419,7 +419,7 @@ async def write_renewed(
             deadline=deadline,
         )
 
-    return await renewed(buckets, info, attempt, deadline=deadline)
+    return await retry_if_bucket_stale(buckets, info, attempt, deadline=deadline)
 
 
 def with_generation(info: BucketInfo, make: RecordFactory) -> RecordFactory:

@@ -89,7 +89,7 @@ class Documents:
             (SYSTEM_BUCKET, name),
             make,
             shards={slot: frames[shard] for slot, shard in enumerate(view.shards[rotation])},
-            condition=expecting(expected),
+            condition=version_condition(expected),
             former=view.previous_placement(SYSTEM_BUCKET, name),
             deadline=deadline,
         )
@@ -103,14 +103,14 @@ class Documents:
             view,
             (SYSTEM_BUCKET, name),
             lambda epoch, base: records.tombstone(epoch, base, now_ns, 0),
-            condition=expecting(expected),
+            condition=version_condition(expected),
             skip_absent=True,
             former=view.previous_placement(SYSTEM_BUCKET, name),
             deadline=deadline,
         )
 
 
-def expecting(expected: int | None) -> Callable[[Record | None], None] | None:
+def version_condition(expected: int | None) -> Callable[[Record | None], None] | None:
     """Returns the write condition that the current version is `expected`."""
     if expected is None:
         return None

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from node.buckets.listing import Lister, decoded
+from node.buckets.listing import Lister, decode_entry_record
 from node.model.listings import ListedVersion, VersionListing
 from node.model.versions import VERSION_PREFIX, has_id, is_source_id, public_id, sort_key_of
 from node.protocol.record import Record
@@ -61,7 +61,7 @@ class _ScanCursor:
             )
             for entry in found:
                 key = entry.key[len(self._root) :].partition(b"\0")[0]
-                self._entries.append(_Entry(key, decoded(entry)))
+                self._entries.append(_Entry(key, decode_entry_record(entry)))
         return self._entries[0] if self._entries else None
 
     async def take(self, key: bytes) -> Record | None:

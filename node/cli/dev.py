@@ -123,7 +123,7 @@ def dev(
         parity=parity, durability=durability, environ=environ, sites=sites,
     )  # fmt: skip
     check_topology(directory, nodes, drives, base_port)
-    for line in ignored(environ):
+    for line in ignored_setting_warnings(environ):
         _warn(line)
     taken = taken_ports(base_port, nodes)
     if taken:
@@ -245,7 +245,7 @@ def _user_settings(environ: Mapping[str, str]) -> dict[str, SettingValue]:
     return {name: v for name, v in resolve({}, environ).values.items() if v.origin != "default"}
 
 
-def ignored(environ: Mapping[str, str]) -> list[str]:
+def ignored_setting_warnings(environ: Mapping[str, str]) -> list[str]:
     """Returns a warning for each user setting that a local cluster ignores."""
     return [
         f"{value.option.variable} is ignored ({value.origin}): {IGNORED[name]}"

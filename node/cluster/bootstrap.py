@@ -71,7 +71,7 @@ class Bootstrap:
         may_be_taken: Callable[[str], Awaitable[bool]],
         log: Log,
     ) -> None:
-        """`may_be_taken(path)` returns whether an empty drive needs no acceptance (node.runtime.mounts)."""
+        """`may_adopt_drive(path)` returns whether an empty drive needs no acceptance (node.runtime.mounts)."""
         self._settings = settings
         self._formats = FormatFiles(access, clock)
         self._clock = clock
@@ -205,7 +205,7 @@ class Bootstrap:
             self._settings, self._mine, await self._formats.read(self._mine), plan
         )
         self.local = view.findings
-        return plan.merged(plan.seen_from(plan.node, plan.drive, PoolState.FORMED))
+        return plan.merged(plan.for_drive(plan.node, plan.drive, PoolState.FORMED))
 
     def _new_plan(self) -> Format:
         first = self._settings.pools[0]
@@ -308,7 +308,7 @@ class Bootstrap:
                 )
             self._adopt(cluster)
 
-    async def end_of_move(self, revision: int) -> None:
+    async def finish_relocation(self, revision: int) -> None:
         """Ends a relocation by dropping the previous placement.
 
         The caller must have verified that it is empty at placement `revision` (Topology.revision). Idempotent on
@@ -363,7 +363,7 @@ class Bootstrap:
             if text:
                 failed.append(text)
                 continue
-            stored = cluster.seen_from(finding.node, finding.drive, PoolState.FORMED)
+            stored = cluster.for_drive(finding.node, finding.drive, PoolState.FORMED)
             self.local = tuple(
                 replace(f, format=stored) if f.drive == finding.drive else f for f in self.local
             )
@@ -387,7 +387,7 @@ class Bootstrap:
             self._log.warning("empty drive enrollment failed", reason=failed)
             return cluster
         self._log.info("empty drive enrolled", path=finding.path, drive_id=drive_id)
-        stored = fresh.seen_from(finding.node, finding.drive, PoolState.FORMED)
+        stored = fresh.for_drive(finding.node, finding.drive, PoolState.FORMED)
         ours = replace(finding, kind=DriveClass.OURS, reason="", format=stored)
         self.local = tuple(ours if f is finding else f for f in self.local)
         return fresh

@@ -5,7 +5,7 @@ one. Both timeouts adapt: a peer with irregular heartbeats, as on a starved mach
 deviations. They are capped, so a peer is always declared DEAD within 3 s of a power failure. Three cases are
 distinguished from an unresponsive peer:
 
-- This node's event loop stalled. `forgive` moves the time of the last activity forward.
+- This node's event loop stalled. `discount_stall` moves the time of the last activity forward.
 - The peer's event loop stalled while its heartbeat thread runs. Its heartbeats carry the lag, which makes it
   SUSPECT
   beyond `suspect_s` and DEAD beyond `max_lag_s`.
@@ -84,7 +84,7 @@ class FailureDetector:
         self.status = self._evaluate(now)
         return self.status
 
-    def forgive(self, seconds: float, now: float) -> None:
+    def discount_stall(self, seconds: float, now: float) -> None:
         """Discounts `seconds` during which this node's own event loop was stalled."""
         self.life_at = min(now, self.life_at + seconds)
         if self._last_beat_at is not None:

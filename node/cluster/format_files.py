@@ -49,7 +49,7 @@ class FormatFiles:
         deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
 
         async def one(target: DriveProbe) -> str:
-            data = encode_format(plan.seen_from(target.node, target.drive, state))
+            data = encode_format(plan.for_drive(target.node, target.drive, state))
             try:
                 await self._access.write(target.node, target.drive, data, deadline=deadline)
             except HoldfastError as error:

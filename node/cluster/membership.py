@@ -134,7 +134,7 @@ class Membership:
         self._timer: asyncio.TimerHandle | None = None
         self._strangers: dict[str, float] = {}  # last heartbeat of unlisted nodes
         self.refused: dict[str, int] = {}  # refused heartbeats by reason
-        links.on_life(self.note_activity)
+        links.on_peer_activity(self.note_activity)
 
     # ---- lifecycle -------------------------------------------------------------------------------
     def start(self) -> None:
@@ -167,7 +167,7 @@ class Membership:
         for peer in self._peers.values():
             detector = peer.detector
             if late_s > STANDSTILL_S:
-                detector.forgive(late_s, now)
+                detector.discount_stall(late_s, now)
             before = detector.status
             after = detector.verdict(now)
             if after is not before:
@@ -296,7 +296,7 @@ class Membership:
             versions=self._versions,
         )
         body = beat.SerializeToString()
-        sealed = pb.Sealed(body=body, macs=self._me.keys.seal_beat(body))
+        sealed = pb.Sealed(body=body, macs=self._me.keys.sign_heartbeat(body))
         data: bytes = sealed.SerializeToString()
         return data
 
@@ -332,7 +332,7 @@ class Membership:
             beat.ParseFromString(sealed.body)
         except DecodeError:
             raise self._refuse(PeerRefused(BAD_MESSAGE, "malformed heartbeat")) from None
-        if not self._me.keys.beat_is_ours(sealed.body, sealed.macs):
+        if not self._me.keys.verify_heartbeat(sealed.body, sealed.macs):
             raise self._refuse(wrong_secret(sender or beat.node))
         if beat.target != self._me.node:
             raise self._refuse(

@@ -372,7 +372,7 @@ class PoolManager:
             *(
                 self._access.write(
                     *slot,
-                    encode_format(plan.seen_from(*slot, PoolState.FORMING)),
+                    encode_format(plan.for_drive(*slot, PoolState.FORMING)),
                     deadline=deadline,
                 )
                 for slot in slots

@@ -106,7 +106,7 @@ class Topology:
         }
         return tuple(node for node in self.nodes if node not in passive) or self.nodes
 
-    def is_far(self, node: str) -> bool:
+    def is_at_other_site(self, node: str) -> bool:
         """Returns whether a node is at a different site than this one."""
         return self.sites.get(node) != self.sites.get(self.me)
 

@@ -163,7 +163,7 @@ class Format(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         pool, number, position = self._places[node, drive]
         return self.pools[pool].generations[number][position]
 
-    def seen_from(self, node: str, drive: int, state: PoolState | None = None) -> Format:
+    def for_drive(self, node: str, drive: int, state: PoolState | None = None) -> Format:
         """Returns the format.json for another drive of the same cluster."""
         return msgspec.structs.replace(
             self,
@@ -198,7 +198,7 @@ class Format(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             mine.newest(theirs) for mine, theirs in zip(newer.pools, older.pools, strict=False)
         ]
         whole = msgspec.structs.replace(newer, pools=(*pools, *newer.pools[len(pools) :]))
-        return whole.seen_from(newer.node, newer.drive)
+        return whole.for_drive(newer.node, newer.drive)
 
     def fits(self, other: Format) -> bool:
         """Returns whether `other` belongs to the same cluster and can be merged."""

@@ -646,7 +646,7 @@ def _encoded(answer: Outcome) -> bytes:
     return drive_ops.encode(drive_ops.Failed(DriveFault.IO, f"{type(answer).__name__}: {answer}"))
 
 
-def keeps_unfinished(op: drive_ops.DriveOp, failed: drive_ops.Failed) -> bool:
+def may_have_open_file(op: drive_ops.DriveOp, failed: drive_ops.Failed) -> bool:
     """Returns whether a dropped drive may still have an open shard file because it only timed out.
 
     A drive discards a file whose operation failed, and a late StageSync leaves a complete file that a commit may

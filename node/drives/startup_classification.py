@@ -40,7 +40,7 @@ class DriveProbe:
     format: Format | None = None
 
     @property
-    def is_another(self) -> bool:
+    def is_wrong_drive(self) -> bool:
         """Returns whether this is known not to be the drive that the cluster expects in this slot.
 
         An unresponsive drive keeps its id so that it can be found again or replaced. This is safe because a drive

@@ -60,7 +60,7 @@ RULES: dict[str, BreakerRules] = {
 _DEFAULT_RULES = BreakerRules()
 
 
-def is_answer(error: BaseException) -> bool:
+def is_error_response(error: BaseException) -> bool:
     """Returns whether the target itself returned this error, which shows that it is healthy."""
     return isinstance(error, ClientError) or bool(getattr(error, "answered", False))
 
@@ -110,7 +110,7 @@ class Guard:
         """Returns the known targets, optionally of one kind."""
         return tuple(t for t in self._targets.values() if kind is None or t.kind == kind)
 
-    def ask_before_opening(self, may_open: Callable[[Target], bool]) -> None:
+    def set_open_veto(self, may_open: Callable[[Target], bool]) -> None:
         """Lets `may_open` veto opening a breaker because of errors. It cannot veto an offline target."""
         self._may_open = may_open
 
@@ -477,7 +477,7 @@ class Guard:
             return outcome
         breaker = target.breaker
         before = breaker.state
-        if is_answer(error):
+        if is_error_response(error):
             breaker.succeeded(ticket, self.clock.monotonic(), seconds)
         elif isinstance(error, TargetFailed) or (
             isinstance(error, DeadlineExceeded) and expired_blames

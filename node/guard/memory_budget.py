@@ -25,7 +25,7 @@ class MemoryBudget:
     request_bytes: int
 
 
-def divide(limit_bytes: int, workers: int = 1) -> MemoryBudget:
+def split_memory_limit(limit_bytes: int, workers: int = 1) -> MemoryBudget:
     """Divides a limit of at least MIN_MEMORY_BYTES."""
     processes = 1 if workers == 1 else workers + 1
     arena = min(ARENA_BYTES, int(limit_bytes * ARENA_SHARE / processes) // MIB * MIB)

@@ -12,7 +12,7 @@ from node.limits import CPU_WORK_S
 T = TypeVar("T")
 
 
-async def done_in_time(work: Awaitable[T]) -> T:
+async def await_with_timeout(work: Awaitable[T]) -> T:
     """Returns the result of work in a thread. Raises DeadlineExceeded after CPU_WORK_S.
 
     The work continues even if the caller is cancelled, and owns its buffers until it finishes.

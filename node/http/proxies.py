@@ -15,7 +15,7 @@ class ClientOrigin(NamedTuple):
     scheme: str  # "https" or "http"
 
 
-def sender(scope: Mapping[str, Any], trusted: tuple[str, ...]) -> ClientOrigin:
+def client_origin(scope: Mapping[str, Any], trusted: tuple[str, ...]) -> ClientOrigin:
     """Returns the origin of a request. Each trusted proxy is believed only about its own direct peer."""
     client = scope.get("client")
     address, scheme = str(client[0]) if client else "", scope["scheme"]

@@ -18,7 +18,7 @@ _BACKLOG = 1024
 _ACCEPT_BATCH = 4  # per event loop iteration; uvloop accepts only one per descriptor
 
 
-async def listening(
+async def listening_socket(
     host: str, port: int, backlog: int | None = _BACKLOG, *, shared: bool = False
 ) -> socket.socket:
     """Returns a listening socket. Raises CannotListen. `shared` sets SO_REUSEPORT.
@@ -100,7 +100,7 @@ class HttpServer:
 
     async def start(self) -> None:
         """Starts listening. Raises CannotListen if the address cannot be bound."""
-        listener = self._listener or await listening(self._host, self._port, self._backlog)
+        listener = self._listener or await listening_socket(self._host, self._port, self._backlog)
         listener.listen(self._backlog)
         self._sockets = [listener, *(listener.dup() for _ in range(_ACCEPT_BATCH - 1))]
         await self._server.startup(sockets=self._sockets)

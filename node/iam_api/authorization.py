@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from iam.minio.requests import OPERATION
 from iam.model import Holder, Role, User, iam_arn
 from node.http.asgi import Scope
-from node.http.proxies import sender
+from node.http.proxies import client_origin
 from node.iam_api import responses
 from node.iam_api.types import Action, Call, request_tags
 
@@ -37,7 +37,7 @@ class Permission(NamedTuple):
 
 def context_of(scope: Scope, trusted_proxies: tuple[str, ...], now_s: float) -> dict[str, str]:
     """Returns the condition keys for the request's origin, transport and time."""
-    address, scheme = sender(scope, trusted_proxies)
+    address, scheme = client_origin(scope, trusted_proxies)
     return {
         "aws:SourceIp": address,
         "aws:SecureTransport": "true" if scheme == "https" else "false",

@@ -410,23 +410,23 @@ class DirectoryReplica:
     # ---- notifications from peers ---------------------------------------------------------------------
     async def handle_announcement(self, payload: bytes) -> bytes:
         """Applies a change that a peer announced, and responds with this node's version."""
-        version = announced(payload)
+        version = decode_announcement(payload)
         deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
         found = await self.at_least(version, deadline=deadline)
-        return announcement(found.version)
+        return encode_announcement(found.version)
 
 
-def announcement(version: int) -> bytes:
+def encode_announcement(version: int) -> bytes:
     """Encodes a version, both to announce a change and to confirm that it was applied."""
     return msgspec.msgpack.encode(version)
 
 
-def applied(answer: bytes, version: int) -> bool:
+def confirms_version(answer: bytes, version: int) -> bool:
     """Returns whether a peer's response confirms that it has applied the version."""
-    return announced(answer) >= version
+    return decode_announcement(answer) >= version
 
 
-def announced(payload: bytes) -> int:
+def decode_announcement(payload: bytes) -> int:
     """Decodes the version in an announcement."""
     try:
         version: Any = msgspec.msgpack.decode(payload, type=int)

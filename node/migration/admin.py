@@ -448,7 +448,7 @@ def _view(job: Job, unproven: str) -> models.Migration:
         counted=job.ahead.after is None,
         versions_per_s=versions_per_s,
         bytes_per_s=bytes_per_s,
-        left_s=jobs.left_s(job),
+        left_s=jobs.estimated_remaining_s(job),
         nodes=tuple(sorted({key_range.node for key_range in job.ranges} - {""})),
         reports={name: _report(one) for name, one in job.reports.items()},
     )

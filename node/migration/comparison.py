@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from node.model.cold_storage import STANDARD, own_headers
+from node.model.cold_storage import STANDARD, headers_without_storage_state
 from node.model.encryption import KEY_ID, METHOD, Method
 from node.model.protection import Protection, initial_protection, parse_protection
 from node.protocol import record as records
@@ -39,7 +39,7 @@ def layout_differences(there: Record, here: Record) -> list[str]:
     return [name for name, is_same in same.items() if not is_same]
 
 
-def is_as_encrypted(there: Record, here: Record) -> bool:
+def is_equally_encrypted(there: Record, here: Record) -> bool:
     """A plaintext object may be encrypted here, by the bucket's default. The reverse is never acceptable."""
     method, key = there.system.get(METHOD), there.system.get(KEY_ID)
     if method is None:
@@ -50,7 +50,7 @@ def is_as_encrypted(there: Record, here: Record) -> bool:
 
 
 def _headers(record: Record) -> Mapping[str, str]:
-    headers = own_headers(record)
+    headers = headers_without_storage_state(record)
     if headers.get("content-type") in _UNTYPED:
         del headers["content-type"]
     return headers
@@ -76,7 +76,7 @@ def same_protection(first: Protection, second: Protection, now_s: float) -> bool
     return effective(first) == effective(second)
 
 
-def agreed_protection(record: Record) -> Protection:
+def last_synced_protection(record: Record) -> Protection:
     """Returns the last protection that both sides had. The side that differs from it is the one that changed."""
     return (
         parse_protection(record.system[_AGREED])
@@ -85,11 +85,11 @@ def agreed_protection(record: Record) -> Protection:
     )
 
 
-def agreeing_on(protection: Protection) -> Callable[[Record], Record]:
+def record_synced_protection(protection: Protection) -> Callable[[Record], Record]:
     """Returns the change of a record that notes that both sides have this protection."""
 
     def note(record: Record) -> Record:
-        if protection == agreed_protection(record):
+        if protection == last_synced_protection(record):
             return record
         return records.replace(record, system={**record.system, _AGREED: str(protection)})
 

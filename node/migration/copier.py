@@ -14,7 +14,7 @@ from functools import partial
 
 from iam.errors import DirectoryError
 from node.errors import ClientError, CodedError, HoldfastError, NoSuchUpload
-from node.migration.importer import ETAG, LOST, Importer, is_outdated, up_to_date
+from node.migration.importer import ETAG, LOST, Importer, is_outdated, mark_up_to_date
 from node.migration.source import Source, SourceChanged, SourceReader
 from node.migration.source_metadata import encryption_of, kept_headers
 from node.migration.source_parts import part_count
@@ -149,7 +149,7 @@ class Copier:
         reading = await source.open(one)
         plan = self._plan(one, reading, await source.parts(one))
         if _fulfills(cold_storage.with_original_parts(record), plan):
-            checked = partial(up_to_date, one=one)
+            checked = partial(mark_up_to_date, one=one)
             await self._objects.replicated(
                 bucket, one.key, public_id(record), checked, deadline=self._deadline()
             )

@@ -9,10 +9,10 @@ from node.errors import ClientError, CodedError
 from node.limits import MIGRATION_DEADLINE_S
 from node.migration import comparison
 from node.migration.cleanup import drop_marker
-from node.migration.importer import origin_of, returned
+from node.migration.importer import mark_copied_back, origin_of
 from node.migration.job import Job
 from node.migration.job_store import JobStore
-from node.migration.key_diff import KeyDiff, VersionState, marks_of
+from node.migration.key_diff import KeyDiff, VersionState, version_suffixes
 from node.migration.key_outcome import KeyOutcome
 from node.migration.source import Source
 from node.migration.source_existence import source_has
@@ -112,7 +112,11 @@ class CopyBack:
 
         def note(now: Record) -> Record:
             is_unchanged = _content(now) == _content(record) and now.tags == record.tags
-            return comparison.agreeing_on(protection)(returned(now, there)) if is_unchanged else now
+            return (
+                comparison.record_synced_protection(protection)(mark_copied_back(now, there))
+                if is_unchanged
+                else now
+            )
 
         await self._objects.replicated(
             job.bucket, key, public_id(record), note, deadline=self._deadline()
@@ -122,7 +126,7 @@ class CopyBack:
         """Returns whether the source has this version, apart from its tags and its protection."""
         if there.is_marker or record.kind == Kind.MARKER:
             return there.is_marker and record.kind == Kind.MARKER
-        if not there.is_null and there.mark in marks_of(record):
+        if not there.is_null and there.mark in version_suffixes(record):
             return True
         if (there.etag, there.size) != (record.etag, record.size):
             return False
@@ -149,7 +153,9 @@ class CopyBack:
             etag = await self._write_back(source.copy_back, job.bucket, key, record, headers)
             outcome.add(copied=1, copied_bytes=record.size)
         versions = await source.key(key)
-        found = next((v for v in versions if v.mark in marks_of(record) and not v.is_null), None)
+        found = next(
+            (v for v in versions if v.mark in version_suffixes(record) and not v.is_null), None
+        )
         found = found or (versions[0] if versions else None)
         if is_marker and found is None:
             if not record.version_id:
@@ -177,7 +183,7 @@ class CopyBack:
         if (
             METHOD in record.system
             and METHOD not in described.system
-            and there.mark not in marks_of(record)
+            and there.mark not in version_suffixes(record)
         ):
             dropped.append("encryption")
         if dropped:
@@ -208,7 +214,7 @@ class CopyBack:
         if there is None or there.is_marker:
             return
         protection = await self._protection(job, there.key, record)
-        agreed = comparison.agreed_protection(record)
+        agreed = comparison.last_synced_protection(record)
         if comparison.same_protection(protection, agreed, self._clock.now()):
             return
         outcome.add(versions=1, size_bytes=record.size)
@@ -217,7 +223,7 @@ class CopyBack:
             job.bucket,
             there.key,
             public_id(record),
-            comparison.agreeing_on(protection),
+            comparison.record_synced_protection(protection),
             deadline=self._deadline(),
         )
 
@@ -241,7 +247,9 @@ class CopyBack:
             outcome.name(one.version, f"its deletion was not copied back: {error}", failed=1)
             return
         outcome.add(dropped=1)
-        await self._job_store.forget_note(job.bucket, one.key, one.mark, deadline=self._deadline())
+        await self._job_store.clear_deletion_note(
+            job.bucket, one.key, one.mark, deadline=self._deadline()
+        )
 
 
 def _is_shared(record: Record, counterparts: Mapping[str, SourceVersion]) -> bool:

@@ -22,7 +22,7 @@ from node.limits import MAX_MIGRATION_REPORT_LINES, MIB, MIGRATION_DEADLINE_S
 from node.migration.importer import origin_of
 from node.migration.job import CrossCheckResult, Job, Totals
 from node.migration.job_store import JobStore
-from node.migration.key_diff import marks_of
+from node.migration.key_diff import version_suffixes
 from node.migration.source_versions import SourceVersion, with_sort_keys
 from node.model.listings import ListedVersion
 from node.model.versions import NULL
@@ -195,7 +195,9 @@ async def _page(
 
 def _classify_versions(entries: Sequence[_Entry], here: _LocalKey) -> _Classification:
     """Each version must have a copy of the same size, unless a client replaced or deleted it here."""
-    by_mark = {mark: one for one in reversed(here.versions) for mark in marks_of(one.record)}
+    by_mark = {
+        mark: one for one in reversed(here.versions) for mark in version_suffixes(one.record)
+    }
     null = next((one for one in here.versions if one.version_id == NULL), None)
     verdict = _Classification([], [], [])
     for entry in entries:

@@ -15,7 +15,7 @@ from uuid import UUID
 from node.buckets.quota import Quotas
 from node.config.feature_levels import SOURCE_NAMES
 from node.errors import CodedError, PreconditionFailed
-from node.migration.source_versions import SourceVersion, mark_of
+from node.migration.source_versions import SourceVersion, version_suffix
 from node.model.buckets import BucketInfo
 from node.model.conditions import write_condition
 from node.model.encryption import CONTEXT, KEY_ID, METHOD, SEALS, WRAPPED
@@ -68,11 +68,11 @@ def origin_of(record: Record) -> CopyOrigin | None:
         return None
     mark, _, mtime_ns = record.system.get(RETURNED, "").partition(" ")
     if not mark:
-        return CopyOrigin(mark_of(record), record.system[ORIGIN], record.mtime_ns)
+        return CopyOrigin(version_suffix(record), record.system[ORIGIN], record.mtime_ns)
     return CopyOrigin(mark, record.system[ORIGIN], int(mtime_ns))
 
 
-def returned(record: Record, there: SourceVersion) -> Record:
+def mark_copied_back(record: Record, there: SourceVersion) -> Record:
     """Annotates a version that was copied back, so that it follows changes at the source from now on."""
     note = {
         ORIGIN: there.etag,
@@ -82,7 +82,7 @@ def returned(record: Record, there: SourceVersion) -> Record:
     return records.replace(record, system={**record.system, **note})
 
 
-def by_client(system: Mapping[str, str]) -> dict[str, str]:
+def mark_client_modified(system: Mapping[str, str]) -> dict[str, str]:
     """Returns the annotations after a client's metadata change, which changes at the source must not overwrite."""
     kept = {name: text for name, text in system.items() if name != ORIGIN}
     return {SOURCE_ID: "", **kept} if ORIGIN in system else kept  # the source's id keeps working
@@ -98,7 +98,7 @@ def source_version_of(record: Record) -> str:
     mark = record.system.get(RETURNED, "").partition(" ")[0]
     if not mark and (source_id := record.system.get(SOURCE_ID)):
         return source_id
-    uuid = UUID(mark or mark_of(record))
+    uuid = UUID(mark or version_suffix(record))
     return str(uuid) if uuid.int and record.version_id else ""
 
 
@@ -109,7 +109,7 @@ def is_outdated(record: Record) -> bool:
     return is_copy and SOURCE_ID not in system
 
 
-def up_to_date(record: Record, one: SourceVersion) -> Record:
+def mark_up_to_date(record: Record, one: SourceVersion) -> Record:
     """Returns an outdated copy that was found to lack nothing, so that it is not examined again."""
     if not is_outdated(record) or record.mtime_ns != one.mtime_ns:
         return record
@@ -117,7 +117,7 @@ def up_to_date(record: Record, one: SourceVersion) -> Record:
     return records.replace(record, system={**record.system, SOURCE_ID: source_id})
 
 
-def losses_of(record: Record) -> tuple[str, ...]:
+def missing_attributes(record: Record) -> tuple[str, ...]:
     """Names what the version has at the source and its copy lacks."""
     return tuple(record.system.get(LOST, "").splitlines())
 

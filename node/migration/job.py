@@ -177,7 +177,7 @@ class Job(msgspec.Struct, frozen=True):
 _with = msgspec.structs.replace
 
 
-def line(key: str, version: str, what: str) -> str:
+def report_line(key: str, version: str, what: str) -> str:
     """Returns the line of a report about a key, or about one of its versions."""
     return f"{key} (version {version}): {what}" if version not in ("", "null") else f"{key}: {what}"
 
@@ -287,7 +287,7 @@ def _report(job: Job, now_s: float) -> Report:
     if checked is not None and not job.unnamed:
         known = "".join(f"\0{text}" for text in job.named)
         first += [
-            line(key, "", what)
+            report_line(key, "", what)
             for key, what in checked.findings.items()
             if f"\0{key}: " not in known and f"\0{key} (version " not in known
         ]
@@ -345,7 +345,7 @@ def rate(job: Job) -> tuple[float, float]:
     ) / seconds
 
 
-def left_s(job: Job) -> float | None:
+def estimated_remaining_s(job: Job) -> float | None:
     """Returns the estimated seconds until the task completes, or None if unknown."""
     versions, size_bytes = rate(job)
     if job.is_idle or job.ahead.after is not None or not versions:

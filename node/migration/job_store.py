@@ -91,7 +91,9 @@ class JobStore:
         names = await self._names(f"{_DELETED}{bucket}/{key}\0", "", "", deadline)
         return {name.rpartition("\0")[2] for name in names}
 
-    async def forget_note(self, bucket: str, key: str, mark: str, *, deadline: float) -> None:
+    async def clear_deletion_note(
+        self, bucket: str, key: str, mark: str, *, deadline: float
+    ) -> None:
         name = f"{_DELETED}{bucket}/{key}\0{mark}"
         await self._documents.delete(name, expected=None, deadline=deadline)
 

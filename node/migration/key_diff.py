@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from node.migration.importer import RETURNED, CopyOrigin, origin_of
-from node.migration.source_versions import SourceVersion, mark_of
+from node.migration.source_versions import SourceVersion, version_suffix
 from node.model.listings import ListedVersion
 from node.model.versions import NULL
 from node.protocol.record import Record
@@ -33,7 +33,9 @@ class KeyDiff:
 
     def states(self) -> Iterator[tuple[SourceVersion, VersionState, Record | None]]:
         """Yields each source version with its state and its local counterpart."""
-        by_mark = {mark: one.record for one in self.local[::-1] for mark in marks_of(one.record)}
+        by_mark = {
+            mark: one.record for one in self.local[::-1] for mark in version_suffixes(one.record)
+        }
         null = next((one.record for one in self.local if one.version_id == NULL), None)
         for one in self.source:
             record = by_mark.get(one.mark) or (null if one.is_null else None)
@@ -71,7 +73,7 @@ class KeyDiff:
         )
 
 
-def marks_of(record: Record) -> tuple[str, ...]:
+def version_suffixes(record: Record) -> tuple[str, ...]:
     """Returns the marks of a version here: its own and, if it was copied back, that of its copy at the source."""
-    own, there = mark_of(record), record.system.get(RETURNED, "").partition(" ")[0]
+    own, there = version_suffix(record), record.system.get(RETURNED, "").partition(" ")[0]
     return (own,) if there in ("", own) else (own, there)

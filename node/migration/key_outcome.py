@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.migration.job import Counters, line
+from node.migration.job import Counters, report_line
 
 
 class KeyOutcome:
@@ -15,5 +15,5 @@ class KeyOutcome:
         self.tally += Counters(**counts)
 
     def name(self, version: str, what: str, **counts: int) -> None:
-        self.named.append(line(self._key, version, what))
+        self.named.append(report_line(self._key, version, what))
         self.add(**counts)

@@ -26,10 +26,10 @@ from node.errors import (
 )
 from node.limits import MIB, MIGRATION_CONCURRENCY
 from node.migration.fetcher import Fetcher, FetchRequest
-from node.migration.importer import Importer, by_client
+from node.migration.importer import Importer, mark_client_modified
 from node.migration.job import MIGRATION
 from node.migration.job_store import JobStore
-from node.migration.key_diff import marks_of
+from node.migration.key_diff import version_suffixes
 from node.migration.merged_listing import MergedListing
 from node.migration.source_metadata import kept_headers
 from node.model.buckets import NO_SETTINGS, BucketInfo
@@ -386,7 +386,7 @@ class ReadThrough(ObjectStore):
 
         def changed(existing: Record) -> Record:
             record = change(existing)
-            return records.replace(record, system=by_client(record.system))
+            return records.replace(record, system=mark_client_modified(record.system))
 
         own = changed if await self._migrates(bucket, deadline) else change
         return await self._with_fetch(
@@ -435,7 +435,7 @@ class ReadThrough(ObjectStore):
             await self._fetcher.fetch(bucket, wanted, deadline=deadline)
         existing = await self.cases.reads.version(bucket, key, version, deadline=deadline)
         if existing is not None:
-            for mark in marks_of(existing):
+            for mark in version_suffixes(existing):
                 await self._job_store.note_deleted(bucket, key, mark, deadline=deadline)
         return await delete()
 

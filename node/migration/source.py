@@ -168,7 +168,7 @@ class SourceReader:
         self.record = record
         self.start = start
         self.end = end
-        self.least_bytes = min(end - start, MIGRATION_RANGE_BYTES)
+        self.min_memory_bytes = min(end - start, MIGRATION_RANGE_BYTES)
         self._source = source
         self.version = one
         self._head = head

@@ -16,9 +16,9 @@ from node.model.versions import (
     NULL,
     NULL_SUFFIX,
     is_own_id,
-    mark_in,
     sort_key_of,
-    source_mark,
+    sort_key_suffix,
+    source_id_suffix,
     time_of,
 )
 from node.protocol.record import Record
@@ -43,16 +43,16 @@ class SourceVersion:
     @property
     def mark(self) -> str:
         """The part of the sort key that distinguishes the version from the others of its key."""
-        return mark_in(self.sort_key)
+        return sort_key_suffix(self.sort_key)
 
     @property
     def is_null(self) -> bool:
         return self.version in ("", NULL)
 
 
-def mark_of(record: Record) -> str:
+def version_suffix(record: Record) -> str:
     """Returns the mark of a local version."""
-    return mark_in(sort_key_of(record))
+    return sort_key_suffix(sort_key_of(record))
 
 
 def with_sort_keys(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ...]:
@@ -70,7 +70,7 @@ def with_sort_keys(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ..
             sort_key = one.version
         else:
             sort_key = (
-                f"{LAST - moment:016x}{_NO_MARK if one.is_null else source_mark(one.version)}"
+                f"{LAST - moment:016x}{_NO_MARK if one.is_null else source_id_suffix(one.version)}"
             )
         result.append(replace(one, sort_key=sort_key + (NULL_SUFFIX if one.is_null else "")))
     return tuple(reversed(result))

@@ -164,7 +164,7 @@ class TaskRunner:
             await self._objects.revise(
                 bucket, key, retag, version=version, deadline=self._deadline()
             )
-        if not await self._verifier.protection_changed_there(job, key, there, record):
+        if not await self._verifier.protection_changed_at_source(job, key, there, record):
             return has_tags
         await self._objects.protect(
             bucket,
@@ -174,7 +174,7 @@ class TaskRunner:
             version=version,
             deadline=self._deadline(),
         )
-        note = comparison.agreeing_on(theirs)
+        note = comparison.record_synced_protection(theirs)
         await self._objects.replicated(bucket, key, version, note, deadline=self._deadline())
         return True
 

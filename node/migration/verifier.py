@@ -8,7 +8,7 @@ from dataclasses import replace
 from node.errors import ClientError
 from node.limits import MIGRATION_DEADLINE_S
 from node.migration import comparison
-from node.migration.importer import RETURNED, losses_of, origin_of
+from node.migration.importer import RETURNED, missing_attributes, origin_of
 from node.migration.job import ATTRIBUTES, Job, Task
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionState
@@ -79,22 +79,24 @@ class Verifier:
         names = stored_differences(there, record)
         if origin_of(record) is not None and there.tags != record.tags:
             names.append(comparison.TAGS)
-        if await self.protection_changed_there(job, one.key, there, record):
+        if await self.protection_changed_at_source(job, one.key, there, record):
             names.append(comparison.PROTECTION)
         if job.task is Task.CONTENT and not await self._same_data(job, source, one, record):
             names.append("data")
         found_lines = [f"differs in {', '.join(names)}"] if names else []
         if ATTRIBUTES not in job.accepted:
-            found_lines += [f"{lost} (--accept-loss {ATTRIBUTES})" for lost in losses_of(record)]
+            found_lines += [
+                f"{lost} (--accept-loss {ATTRIBUTES})" for lost in missing_attributes(record)
+            ]
         if found_lines:
             outcome.name(one.version, "; ".join(found_lines), different=1)
 
-    async def protection_changed_there(
+    async def protection_changed_at_source(
         self, job: Job, key: str, there: Record, record: Record
     ) -> bool:
         """A retention or legal hold that only a client here has changed is no difference."""
         theirs, now_s = initial_protection(there), self._clock.now()
-        if comparison.same_protection(theirs, comparison.agreed_protection(record), now_s):
+        if comparison.same_protection(theirs, comparison.last_synced_protection(record), now_s):
             return False
         ours = await self._objects.protection(job.bucket, key, record, deadline=self._deadline())
         return not comparison.same_protection(theirs, ours, now_s)
@@ -119,9 +121,9 @@ def stored_differences(there: Record, record: Record) -> list[str]:
     names = comparison.description_differences(there, record)
     if RETURNED in record.system:  # the source chose its ETag, its checksum and its key
         return names
-    if not losses_of(record):
+    if not missing_attributes(record):
         names += comparison.layout_differences(there, cold_storage.with_original_parts(record))
-    return names if comparison.is_as_encrypted(there, record) else [*names, "encryption"]
+    return names if comparison.is_equally_encrypted(there, record) else [*names, "encryption"]
 
 
 def _listed_difference(one: SourceVersion, record: Record) -> str:

@@ -57,7 +57,7 @@ def with_original_parts(record: Record) -> Record:
     return records.replace(record, parts=location.parts)
 
 
-def own_headers(record: Record) -> dict[str, str]:
+def headers_without_storage_state(record: Record) -> dict[str, str]:
     """Returns the headers without storage class and restore status, which a copy does not inherit."""
     return {n: v for n, v in record.headers.items() if n not in (CLASS_HEADER, RESTORE_HEADER)}
 
@@ -65,7 +65,7 @@ def own_headers(record: Record) -> dict[str, str]:
 def transitioned(record: Record, name: str, location: ColdLocation) -> Record:
     """Returns the record after its transition to `location`, in the storage class `name`."""
     system = {**record.system, _LOCATION: base64.b64encode(_encode(location)).decode()}
-    headers = {**own_headers(record), CLASS_HEADER: name}
+    headers = {**headers_without_storage_state(record), CLASS_HEADER: name}
     return records.replace(record, parts=(), headers=headers, system=system)
 
 

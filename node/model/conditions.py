@@ -22,7 +22,7 @@ class ConcurrentWrite(PreconditionFailed):
     """Another request wrote the key after it was read."""
 
 
-def unchanged(read: Record | None) -> Condition:
+def if_unchanged(read: Record | None) -> Condition:
     """Returns the condition that the record is still `read`. A tombstone counts as absent."""
     epoch = read.epoch if read is not None and read.kind != Kind.TOMBSTONE else b""
 
@@ -33,7 +33,7 @@ def unchanged(read: Record | None) -> Condition:
     return condition
 
 
-def vacant(_record: Record | None) -> None:
+def if_vacant(_record: Record | None) -> None:
     """The condition for relocating a key: the destination has no record of it, not even a tombstone."""
 
 

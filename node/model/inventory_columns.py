@@ -22,7 +22,7 @@ from node.model.lifecycle_rules import Rule, expiry
 from node.model.listings import ListedVersion
 from node.model.protection import UNPROTECTED, Protection
 from node.model.replication import status
-from node.model.versions import NULL, shown_id
+from node.model.versions import NULL, client_visible_id
 from node.protocol.record import Record
 
 _ENCRYPTIONS = {Method.S3: "SSE-S3", Method.KMS: "SSE-KMS", Method.CUSTOMER: "SSE-C"}
@@ -121,7 +121,7 @@ def row(bucket: str, entry: InventoryEntry, fields: tuple[str, ...], *, all_vers
     version = entry.version
     values = [bucket, quote(version.key, safe="/")]
     if all_versions:
-        version_id = "" if version.version_id == NULL else shown_id(version.record)
+        version_id = "" if version.version_id == NULL else client_visible_id(version.record)
         values += (version_id, _flag(version.is_latest), _flag(version.is_marker))
     if version.is_marker:
         values += (OPTIONAL[name](entry) if name in DELETE_MARKER_FIELDS else "" for name in fields)

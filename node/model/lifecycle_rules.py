@@ -89,7 +89,7 @@ def expiry(
     return min(ends, default=None)
 
 
-def class_due(
+def due_storage_class(
     rules: tuple[Rule, ...],
     key: str,
     size: int,
@@ -120,7 +120,7 @@ def class_due(
 
 
 @lru_cache(maxsize=256)
-def rules_of(text: str) -> tuple[Rule, ...]:
+def stored_rules(text: str) -> tuple[Rule, ...]:
     """Returns the enabled rules of a stored configuration, which was validated when it was written."""
     return tuple(rule for rule in parse_rules(fromstring(text)) if rule is not None)
 

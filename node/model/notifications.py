@@ -22,7 +22,7 @@ from node.errors import CodedError
 from node.limits import MAX_KEY_BYTES
 from node.model.buckets import BucketInfo
 from node.model.config_xml import child_text, invalid
-from node.model.versions import shown_id
+from node.model.versions import client_visible_id
 from node.protocol.record import Kind, Record
 
 NOTIFICATION = "notification"  # the bucket's setting
@@ -117,7 +117,7 @@ class Event(msgspec.Struct, frozen=True, array_like=True):
 
 
 @lru_cache(maxsize=256)
-def rules_of(text: str) -> tuple[Rule, ...]:
+def stored_rules(text: str) -> tuple[Rule, ...]:
     """Parses a stored configuration, which was validated when it was written."""
     return parse_rules(fromstring(text))
 
@@ -181,7 +181,7 @@ def events_of(
     if is_removed_version(event, record):
         order += "1"  # sorts after the event that created this version
     notified: set[str] = set()
-    for rule in rules_of(info.settings[NOTIFICATION]):
+    for rule in stored_rules(info.settings[NOTIFICATION]):
         if rule.target in notified or not rule.fits(event, key):
             continue
         notified.add(rule.target)
@@ -204,7 +204,7 @@ def _entry(
     if event.startswith("ObjectCreated:"):
         about |= {"size": record.size, "eTag": record.etag}
     if record.version_id:
-        about["versionId"] = shown_id(record)
+        about["versionId"] = client_visible_id(record)
     when = datetime.fromtimestamp(now_s, UTC).isoformat(timespec="milliseconds")
     return {
         "eventVersion": "2.5",

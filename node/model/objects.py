@@ -125,7 +125,7 @@ class ObjectReader(Protocol):
     end: int
 
     @property
-    def least_bytes(self) -> int:
+    def min_memory_bytes(self) -> int:
         """The minimum memory that the reader holds."""
         ...
 

@@ -89,7 +89,7 @@ class Rule:
 
 
 @lru_cache(maxsize=256)
-def rules_of(text: str) -> tuple[Rule, ...]:
+def stored_rules(text: str) -> tuple[Rule, ...]:
     """Returns the enabled rules of a stored configuration, highest priority first."""
     return parse_rules(fromstring(text))
 
@@ -216,7 +216,7 @@ def destinations(settings: Mapping[str, str], key: str, record: Record) -> list[
     if REPLICATION not in settings or record.system.get(METHOD) == Method.CUSTOMER:
         return []  # the cluster cannot decrypt SSE-C objects
     found: dict[str, bool] = {}
-    for rule in rules_of(settings[REPLICATION]):
+    for rule in stored_rules(settings[REPLICATION]):
         if rule.about.fits(key, record):
             found.setdefault(rule.destination, rule.takes(record))
     return [destination for destination, wanted in found.items() if wanted]

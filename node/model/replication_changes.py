@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from node.model.grants import ACL
 from node.model.objects import Subresource
-from node.model.replication import REPLICATION, State, rules_of, states, with_states
+from node.model.replication import REPLICATION, State, states, stored_rules, with_states
 from node.protocol import record as records
 from node.protocol.record import Record
 
@@ -53,7 +53,7 @@ def mark_changed(
     if not aspects or REPLICATION not in settings:
         return record
     there = states(record)
-    sent_to = {rule.destination for rule in rules_of(settings[REPLICATION])}
+    sent_to = {rule.destination for rule in stored_rules(settings[REPLICATION])}
     behind = {name for name in sent_to if there.get(name) is State.COMPLETED}
     waits = State.PENDING in there.values()
     if not (behind or waits):
@@ -91,7 +91,7 @@ def is_unreplicated(record: Record, settings: Mapping[str, str]) -> bool:
         return False
     lacks = {name for name, state in states(record).items() if state is not State.COMPLETED}
     lacks -= changes_of(record).behind
-    return any(rule.destination in lacks for rule in rules_of(settings[REPLICATION]))
+    return any(rule.destination in lacks for rule in stored_rules(settings[REPLICATION]))
 
 
 def _with_changes(record: Record, changes: PendingChanges) -> Record:

@@ -38,11 +38,11 @@ _SOURCE_ID = re.compile(r"[A-Za-z0-9._+/=-]{31,1024}")
 
 
 def public_id(record: Record) -> str:
-    """Returns the id by which every node finds a version. Responses to clients carry `shown_id`."""
+    """Returns the id by which every node finds a version. Responses to clients carry `client_visible_id`."""
     return record.version_id or NULL
 
 
-def shown_id(record: Record) -> str:
+def client_visible_id(record: Record) -> str:
     """Returns the id that clients see, which for a migrated version is the one it had at the source."""
     if SHOWS_SOURCE_ID in record.system:
         return record.system[SOURCE_ID]
@@ -58,7 +58,7 @@ def is_source_id(version_id: str) -> bool:
     return not is_own_id(version_id) and _SOURCE_ID.fullmatch(version_id) is not None
 
 
-def source_mark(source_id: str) -> str:
+def source_id_suffix(source_id: str) -> str:
     """Returns the 32 hex digits that represent a source's version id in the sort key of the copy."""
     try:
         return UUID(source_id).hex
@@ -66,7 +66,7 @@ def source_mark(source_id: str) -> str:
         return hashlib.blake2b(source_id.encode(), digest_size=16).hexdigest()
 
 
-def mark_in(sort_key: str) -> str:
+def sort_key_suffix(sort_key: str) -> str:
     """Returns the mark: the part of a sort key that distinguishes a version from the others of its key."""
     return sort_key[16:48]
 
@@ -78,7 +78,7 @@ def has_id(record: Record, version_id: str) -> bool:
     if source_id := record.system.get(SOURCE_ID):
         return source_id == version_id
     is_copy = ORIGIN in record.system or SOURCE_ID in record.system
-    return is_copy and mark_in(record.version_id) == source_mark(version_id)
+    return is_copy and sort_key_suffix(record.version_id) == source_id_suffix(version_id)
 
 
 def is_version(record: Record | None) -> TypeGuard[Record]:
@@ -105,6 +105,6 @@ def sort_key_of(record: Record) -> str:
     return record.system.get(NULL_SORT_KEY, by_time) + NULL_SUFFIX
 
 
-def age_of(record: Record) -> str:
+def oldest_first_key(record: Record) -> str:
     """Returns a string that sorts the versions of a key oldest first."""
     return f"{time_of(sort_key_of(record)):016x}{sort_key_of(record)[16:]}"

@@ -22,7 +22,7 @@ from uuid import UUID
 
 import msgspec
 
-from node.buckets.listing import Lister, decoded
+from node.buckets.listing import Lister, decode_entry_record
 from node.buckets.system_documents import DocumentConflict, Documents
 from node.buckets.throttle import Throttle
 from node.buckets.version_listing import listed
@@ -37,7 +37,7 @@ from node.model.buckets import BucketInfo
 from node.model.inventory_columns import EXPIRATION, OBJECT_LOCK_FIELDS, InventoryEntry, row
 from node.model.inventory_manifest import DataFile, data_key, manifests
 from node.model.inventory_rules import Inventory, documents_of, inventory_of
-from node.model.lifecycle_rules import LIFECYCLE, rules_of
+from node.model.lifecycle_rules import LIFECYCLE, stored_rules
 from node.model.listings import ListedVersion
 from node.model.notifications import RequestOrigin
 from node.model.objects import NewObject
@@ -351,7 +351,7 @@ class InventoryJob:
             with_records=True,
             deadline=self._deadline(),
         )
-        current = [listed(entry.key, decoded(entry), latest=True) for entry in entries]
+        current = [listed(entry.key, decode_entry_record(entry), latest=True) for entry in entries]
         return current, (cursor or b"").decode(), ""
 
     async def _entries(
@@ -362,7 +362,7 @@ class InventoryJob:
         if OBJECT_LOCK in info.settings and not OBJECT_LOCK_FIELDS.isdisjoint(fields):
             later = await self._changed_protection(info.name, versions)
         text = info.settings.get(LIFECYCLE) if EXPIRATION in fields else None
-        rules = rules_of(text) if text else ()
+        rules = stored_rules(text) if text else ()
         day_ns = int(self._day_s * 1e9)
         return [
             InventoryEntry(

@@ -27,7 +27,14 @@ from node.limits import (
 )
 from node.model.buckets import BucketInfo
 from node.model.cold_storage import location_of
-from node.model.lifecycle_rules import LIFECYCLE, Rule, class_due, due_ns, expiry, rules_of
+from node.model.lifecycle_rules import (
+    LIFECYCLE,
+    Rule,
+    due_ns,
+    due_storage_class,
+    expiry,
+    stored_rules,
+)
 from node.model.listings import ListedVersion, UploadInfo
 from node.model.protection import ObjectLocked
 from node.model.replication_changes import is_unreplicated
@@ -217,7 +224,7 @@ class Lifecycle:
         self, info: BucketInfo, place: LifecycleCursor, until: float
     ) -> LifecycleCursor:
         """Returns the cursor to resume from, which is empty when the bucket is complete."""
-        rules = rules_of(info.settings[LIFECYCLE])
+        rules = stored_rules(info.settings[LIFECYCLE])
         if not place.key and any(rule.upload_days for rule in rules):
             await self._abort_uploads(info.name, rules, until)
         while self._clock.monotonic() < until and not self._offline_drives():
@@ -278,7 +285,7 @@ class Lifecycle:
         if not version.is_latest:
             since_ns, older = place.written_ns, place.older
         now_ns = int(self._clock.now() * 1e9)
-        return class_due(
+        return due_storage_class(
             rules,
             version.key,
             version.size,

@@ -31,7 +31,7 @@ class ColdObjectReader:
         self.record = record
         self.start = start
         self.end = end
-        self.least_bytes = min(end - start, COLD_BLOCK_BYTES)
+        self.min_memory_bytes = min(end - start, COLD_BLOCK_BYTES)
         self._read = read
         self._location = location
 

@@ -7,7 +7,7 @@ alone does not give the time, so the sort keys of the object are listed once and
 from __future__ import annotations
 
 from node.buckets.listing import Lister
-from node.model.versions import mark_in, source_mark
+from node.model.versions import sort_key_suffix, source_id_suffix
 from node.quorum.erasure_sets import SYSTEM_BUCKET
 
 _CACHED_KEYS = 8  # so that visiting every version of a key does not list the key each time
@@ -23,7 +23,7 @@ class MigratedVersionIndex:
 
     def remembered(self, prefix: str, source_id: str) -> str | None:
         """Returns the sort key from the last listing. The caller checks that the version still exists."""
-        return self._sort_keys.get(prefix, {}).get(source_mark(source_id))
+        return self._sort_keys.get(prefix, {}).get(source_id_suffix(source_id))
 
     async def listed(self, prefix: str, source_id: str, *, deadline: float) -> str | None:
         """Returns the sort key, or None if no noncurrent version has this id."""
@@ -40,9 +40,9 @@ class MigratedVersionIndex:
             )
             for entry in entries:
                 sort_key = entry.key.decode().removeprefix(prefix)
-                sort_keys[mark_in(sort_key)] = sort_key
+                sort_keys[sort_key_suffix(sort_key)] = sort_key
         self._sort_keys.pop(prefix, None)
         self._sort_keys[prefix] = sort_keys
         if len(self._sort_keys) > _CACHED_KEYS:
             del self._sort_keys[next(iter(self._sort_keys))]
-        return sort_keys.get(source_mark(source_id))
+        return sort_keys.get(source_id_suffix(source_id))

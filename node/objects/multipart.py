@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import pairwise
 
-from node.buckets.encryption import Encrypter, check_customer_key, completed
+from node.buckets.encryption import Encrypter, check_customer_key, multipart_annotations
 from node.errors import (
     CodedError,
     EntityTooLarge,
@@ -258,7 +258,7 @@ class Multipart:
             raise
         check_size(sum(part.size for part in found), size)
         encrypted = await self._encrypter.renewed(
-            completed(upload, (existing[part.number] for part in parts))
+            multipart_annotations(upload, (existing[part.number] for part in parts))
         )
         combined = upload.checksums or combine(algorithm, made_for, found, checksums)
         kept = tuple(

@@ -19,7 +19,7 @@ from node.errors import (
 from node.model import cold_storage
 from node.model.encryption import METHOD
 from node.model.objects import ByteRange, ObjectReader
-from node.model.versions import shown_id
+from node.model.versions import client_visible_id
 from node.objects.cold_reader import ColdData, ColdObjectReader
 from node.objects.versions import PlacedKey, Versions
 from node.observe.metrics.integrity import IntegrityMetrics
@@ -71,7 +71,7 @@ class Reader:
             found = await self._lookup.locate(view, name, former, inline=inline, deadline=deadline)
         record = found.record
         if record is not None and record.kind == Kind.MARKER:
-            raise Deleted(key, shown_id(record))
+            raise Deleted(key, client_visible_id(record))
         if record is None or record.kind != Kind.OBJECT:
             await self._buckets.get(bucket, deadline=deadline)  # raises NoSuchBucket
             raise NoSuchKey(key=key)

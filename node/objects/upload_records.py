@@ -12,11 +12,11 @@ import asyncio
 from collections.abc import Callable
 
 from node.buckets.encryption import key_metadata
-from node.buckets.listing import Lister, decoded
+from node.buckets.listing import Lister, decode_entry_record
 from node.errors import HoldfastError, NoSuchUpload
 from node.limits import MAX_PARTS
 from node.model.checksums import chosen
-from node.model.conditions import unchanged
+from node.model.conditions import if_unchanged
 from node.model.listings import PartInfo, PartListing, UploadInfo, UploadListing
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
@@ -84,7 +84,7 @@ class UploadRecords:
             (SYSTEM_BUCKET, upload_name(bucket, key, upload_id)),
             lambda epoch, base: records.replace(revised, epoch=epoch, base=base),
             shards=dict.fromkeys(range(view.n), b""),
-            condition=unchanged(read),
+            condition=if_unchanged(read),
             former=view.previous_placement(bucket, key),
             deadline=deadline,
         )
@@ -106,7 +106,7 @@ class UploadRecords:
                 deadline=deadline,
             )
             for entry in live:
-                found[int(entry.key[len(prefix) :])] = decoded(entry)
+                found[int(entry.key[len(prefix) :])] = decode_entry_record(entry)
             if end is None:
                 break
             cursor = end
@@ -183,7 +183,7 @@ class UploadRecords:
                 deadline=deadline,
             )
             for entry in live:
-                if int(decoded(entry).system.get("generation", 0)) <= generation:
+                if int(decode_entry_record(entry).system.get("generation", 0)) <= generation:
                     key, upload_id = split_upload(bucket, entry.key)
                     view = self._cluster.view(bucket, key)
                     await self.end(view, bucket, key, upload_id, deadline)
@@ -266,7 +266,7 @@ class UploadRecords:
                     prefixes.append(rolled)
                     last = (rolled, None)
                 else:
-                    uploads.append(upload_info(key, upload_id, decoded(entry)))
+                    uploads.append(upload_info(key, upload_id, decode_entry_record(entry)))
                     last = (key, upload_id)
             if end is None:
                 return UploadListing(

@@ -22,11 +22,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
-from node.buckets.listing import Lister, decoded
+from node.buckets.listing import Lister, decode_entry_record
 from node.errors import LockContended, PreconditionFailed
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
-from node.model.conditions import ConcurrentWrite, Condition, unchanged
+from node.model.conditions import ConcurrentWrite, Condition, if_unchanged
 from node.model.protection import with_default
 from node.model.replication import Replica, as_replica, mark_pending, replica_of
 from node.model.versions import (
@@ -182,7 +182,7 @@ class Versions:
                         made,
                         shards=shards,
                         staged=staged,
-                        condition=unchanged(existing),
+                        condition=if_unchanged(existing),
                         former=placed.former,
                         deadline=deadline,
                     )
@@ -247,7 +247,7 @@ class Versions:
                     lambda epoch, base: make(epoch, base, stored),
                     shards=shards,
                     staged=staged,
-                    condition=unchanged(stored),
+                    condition=if_unchanged(stored),
                     former=placed.former,
                     deadline=deadline,
                 )
@@ -287,7 +287,7 @@ class Versions:
                         await self.cancel_promotion(placed, version, deadline=deadline)
                     if kept is not None:
                         await self._delete_record(
-                            placed, kept.key, deadline, unchanged(kept.record)
+                            placed, kept.key, deadline, if_unchanged(kept.record)
                         )
                     if current:
                         await self._promote(placed, info, version, deadline)
@@ -321,7 +321,7 @@ class Versions:
                 placed.view,
                 name,
                 lambda epoch, base: records.tombstone(epoch, base, now_ns, info.generation),
-                condition=unchanged(existing),
+                condition=if_unchanged(existing),
                 former=placed.former,
                 deadline=deadline,
             )
@@ -329,20 +329,20 @@ class Versions:
         assert older.record is not None
         claim = {**older.record.system, CLAIMED: ""}
         kept = await self._write_same_data(
-            placed, older, older.key, unchanged(older.record), deadline, system=claim
+            placed, older, older.key, if_unchanged(older.record), deadline, system=claim
         )
         system = {name: text for name, text in claim.items() if name != CLAIMED}
         await self._write_same_data(
             placed,
             older,
             placed.catalog_key,
-            unchanged(existing),
+            if_unchanged(existing),
             deadline,
             system=system,
             bucket_generation=info.generation,
         )
         with suppress(ConcurrentWrite):  # a newer write has made it noncurrent again
-            await self._delete_record(placed, older.key, deadline, unchanged(kept))
+            await self._delete_record(placed, older.key, deadline, if_unchanged(kept))
 
     async def cancel_promotion(self, placed: PlacedKey, kept: Record, *, deadline: float) -> None:
         """Cancels a promotion of a noncurrent version before it is changed or deleted. Raises ConcurrentWrite."""
@@ -357,7 +357,7 @@ class Versions:
             placed,
             found,
             placed.catalog_key,
-            unchanged(found.record),
+            if_unchanged(found.record),
             deadline,
             bucket_generation=found.record.bucket_generation,
         )
@@ -519,7 +519,7 @@ class Versions:
                 deadline=deadline,
             )
             for entry in entries:
-                yield entry.key.decode(), decoded(entry)
+                yield entry.key.decode(), decode_entry_record(entry)
 
 
 def _noncurrent_key(placed: PlacedKey, sort_key: str) -> bytes:

@@ -109,7 +109,7 @@ class ConditionGroup:
         member.errors += weight
         _evaluate(member)
 
-    def set_out(self, name: str, out: bool) -> None:
+    def set_out_of_service(self, name: str, out: bool) -> None:
         """Records whether the member is out of service. Each transition to out of service counts as an error."""
         member = self.member(name)
         if out and member.out is False:

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from node.cluster.membership import Membership
 from node.errors import HoldfastError
 from node.identity.ports import Broadcaster
-from node.identity.replica import announcement, applied
+from node.identity.replica import confirms_version, encode_announcement
 from node.quorum.fan_out import FanOut
 from node.rpc.client import PeerClient
 from node.rpc.methods import Method
@@ -22,7 +22,7 @@ class PeerBroadcast:
         self._membership = membership
 
     async def broadcast(self, version: int, *, needed: int, deadline: float) -> int:
-        payload = announcement(version)
+        payload = encode_announcement(version)
         fan_out: FanOut[str, bytes] = FanOut()
         for peer in self._membership.alive():
             fan_out.add(peer, self._peers.call(peer, Method.IDENTITY, payload, deadline=deadline))
@@ -30,7 +30,9 @@ class PeerBroadcast:
         def count() -> int:
             return sum([_has_applied(answer, version) for answer in fan_out.results.values()])
 
-        await fan_out.all_but(lambda peer: count() >= needed and self._membership.is_quiet(peer))
+        await fan_out.until_only_quiet_pending(
+            lambda peer: count() >= needed and self._membership.is_quiet(peer)
+        )
         return count()
 
 
@@ -46,13 +48,13 @@ class PeerAndWorkerBroadcast:
     async def broadcast(self, version: int, *, needed: int, deadline: float) -> int:
         count, _ = await asyncio.gather(
             self._peers.broadcast(version, needed=needed, deadline=deadline),
-            self._notify(announcement(version), deadline),
+            self._notify(encode_announcement(version), deadline),
         )
         return count
 
 
 def _has_applied(answer: bytes, version: int) -> bool:
     try:
-        return applied(answer, version)
+        return confirms_version(answer, version)
     except HoldfastError:
         return False

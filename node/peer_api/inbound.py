@@ -93,14 +93,14 @@ class Inbound:
         on_life: Callable[[str], None] = _ignore,
         on_refused: Callable[[str, PeerRefused], None] | None = None,
     ) -> None:
-        """`on_life(peer)` is called for every batch, and `on_refused(peer, error)` for every rejected caller."""
+        """`on_peer_activity(peer)` is called for every batch, and `on_refused(peer, error)` for every rejected caller."""
         self.me = me
         self.clock = clock
         self.rng = rng
         self.roster = roster
         self.handlers: dict[Method, Handler] = {Method.HELLO: answer_hello, **handlers}
         self.set_request_id = set_request_id
-        self.on_life = on_life
+        self.on_peer_activity = on_life
         self.refused: dict[str, int] = {}  # rejected callers, by reason
         self._peers = frozenset(peers)
         self._upload = upload
@@ -318,7 +318,7 @@ class _Transfer:
         except TargetFailed as error:
             raise TransferBroken(str(error)) from error
         self._moved_at = self._clock.monotonic()
-        self._session.inbound.on_life(self._session.peer)
+        self._session.inbound.on_peer_activity(self._session.peer)
         return result
 
 
@@ -382,7 +382,7 @@ class _Session:
                 self.check_incarnation()
             except PeerRefused as error:
                 raise inbound.refuse(self.peer, error) from None
-            inbound.on_life(self.peer)
+            inbound.on_peer_activity(self.peer)
             received_at = inbound.clock.monotonic()
             for call in batch.calls:
                 self._dispatch(call, received_at)

@@ -33,12 +33,12 @@ def revision(epoch: bytes) -> int:
     return number(epoch) >> _REVISION_SHIFT
 
 
-def horizon(revision: int) -> bytes:
+def fence_epoch(revision: int) -> bytes:
     """Returns an epoch above all writes before `revision`, used to fence the set that keys are leaving."""
     return make(revision << _REVISION_SHIFT, bytes(ATTEMPT_BYTES))
 
 
-def beginning(revision: int) -> bytes:
+def initial_base(revision: int) -> bytes:
     """Returns the lowest base in a set that receives keys: above the horizon and the cleanup that follows it."""
     return make((revision << _REVISION_SHIFT) + (1 << _REVISION_SHIFT - 1), bytes(ATTEMPT_BYTES))
 

@@ -163,7 +163,7 @@ def head_of(data: bytes) -> Record | RecordHead:
     return decode(data) if data[0] != FORMAT else _measures.decode(data[1:-8])
 
 
-def counted(record: Record | RecordHead) -> Counted:
+def usage_contribution(record: Record | RecordHead) -> Counted:
     """Returns the record's contribution to usage. Tombstones and delete markers count as nothing."""
     return (1, record.size) if record.kind == _OBJECT else NOTHING
 
@@ -179,17 +179,17 @@ def is_tombstone(data: bytes) -> bool:
     return kind == _TOMBSTONE
 
 
-def names_files(data: bytes) -> bool:
+def has_shard_files(data: bytes) -> bool:
     """Returns whether a record from a verified row refers to shard files. Raises RecordError."""
     measure = head_of(data)
     return measure.kind == _OBJECT and not measure.inline
 
 
-def counted_of(data: bytes) -> Counted:
-    """Like `counted`, for an encoded record from a verified row. Raises RecordError."""
+def encoded_usage_contribution(data: bytes) -> Counted:
+    """Like `usage_contribution`, for an encoded record from a verified row. Raises RecordError."""
     if data.startswith(_HEAD) and data[_KIND_AT] != _OBJECT:
         return NOTHING
-    return counted(head_of(data))
+    return usage_contribution(head_of(data))
 
 
 class Summary(RecordHead, array_like=True, frozen=True, gc=False):
@@ -223,7 +223,7 @@ def storage_class_of(record: Record | Summary) -> str:
     return headers.get(CLASS_HEADER, "")
 
 
-def counted_in(name: bytes) -> tuple[bytes, bool] | None:
+def usage_bucket(name: bytes) -> tuple[bytes, bool] | None:
     """Returns (bucket, is noncurrent version) for a catalog key, or None for an internal key."""
     bucket, _, key = name.partition(b"\0")
     if bucket != _SYSTEM:

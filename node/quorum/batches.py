@@ -41,7 +41,7 @@ async def call_slots(
     if without is None:
         await fan_out.until(lambda: False, deadline - cluster.clock.monotonic())
     else:
-        await fan_out.all_but(without)
+        await fan_out.until_only_quiet_pending(without)
     found: dict[int, list[drive_ops.Reply]] = {}
     decoded: dict[bytes, drive_ops.Reply] = {}  # the drives of a set mostly reply identically
     for node, answer in fan_out.results.items():

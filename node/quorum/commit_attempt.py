@@ -246,9 +246,11 @@ class CommitAttempt:
         """Waits until the attempt is accepted or anything other than a yes arrives."""
         return self._fan_out.until(self.take, timeout_s)
 
-    def all_but(self, quiet: Callable[[str], bool], enough: Callable[[], bool]) -> Awaitable[None]:
+    def until_only_quiet_pending(
+        self, quiet: Callable[[str], bool], enough: Callable[[], bool]
+    ) -> Awaitable[None]:
         """Waits until `enough()` holds after a response or only `quiet` nodes are pending."""
-        return self._fan_out.all_but(quiet, self._counting(enough))
+        return self._fan_out.until_only_quiet_pending(quiet, self._counting(enough))
 
     def _counting(self, enough: Callable[[], bool]) -> Callable[[], bool]:
         def evaluated() -> bool:

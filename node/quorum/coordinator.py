@@ -32,7 +32,7 @@ from node.limits import (
     STRAGGLER_TIMEOUT_S,
     UNLOCK_DELAY_S,
 )
-from node.model.conditions import Condition, DestinationOccupied, vacant
+from node.model.conditions import Condition, DestinationOccupied, if_vacant
 from node.observe.metrics.quorum import QuorumMetrics
 from node.protocol import epoch as ep
 from node.protocol import record as records
@@ -96,7 +96,7 @@ class Coordinator:
         if (
             former is not None
             and self.epochs.began(view.index, key, view.revision)
-            and condition is not vacant
+            and condition is not if_vacant
         ):
             former = None  # the key has already moved
         guess = self._guess(view, name, key, condition, skip_absent) if former is None else None
@@ -325,13 +325,13 @@ class Coordinator:
         for _attempt in range(COMMIT_ATTEMPTS):
             found = await self._lookup.find(view, key, fence=fence, deadline=deadline)
             if found.record is not None:
-                if condition is vacant:
+                if condition is if_vacant:
                     raise DestinationOccupied()
                 if condition is None:
                     return found.highest
                 return await self._check_condition(view, key, condition, deadline)
             left = await self._lookup.freeze(former, key, deadline=deadline)
-            base = max(found.highest, ep.beginning(view.revision))
+            base = max(found.highest, ep.initial_base(view.revision))
             if condition is None:
                 return base
             if sum(state.highest >= base for state in found.answers.values()) >= view.read_quorum:
@@ -413,7 +413,7 @@ class Coordinator:
     ) -> None:
         """Waits until `enough()`. Waits for quiet nodes only if the upload left out no online drive."""
         if attempt.has_unstaged_members:
-            await attempt.all_but(self._cluster.is_quiet, enough)
+            await attempt.until_only_quiet_pending(self._cluster.is_quiet, enough)
         else:
             await attempt.until(enough, deadline - self._clock.monotonic())
 
@@ -464,7 +464,7 @@ class Coordinator:
             )
         if notification.epoch or notification.release:
             self._cluster.finish(
-                self._cluster.reach(view).not_dead, notification, deadline=deadline
+                self._cluster.reach(view).not_offline, notification, deadline=deadline
             )
         self.locks.let_go(locked)
 

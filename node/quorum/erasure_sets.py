@@ -61,7 +61,7 @@ class Reachability:
     all_lock_servers: tuple[str, ...]
     lock_servers: tuple[SetMember, ...]  # online ones, with their drives in the set
     can_lock: bool  # the online lock servers are a majority
-    not_dead: tuple[SetMember, ...]  # recipients of one-way messages
+    not_offline: tuple[SetMember, ...]  # recipients of one-way messages
 
 
 class SetView:
@@ -74,7 +74,7 @@ class SetView:
     def __init__(self, erasure_set: ErasureSet, topology: Topology) -> None:
         self._topology = topology
         self.revision = topology.revision
-        self.horizon = ep.horizon(self.revision + 1)  # first epoch of later placements
+        self.horizon = ep.fence_epoch(self.revision + 1)  # first epoch of later placements
         self.index = erasure_set.index
         self.number = erasure_set.view
         self.geometry: Geometry = erasure_set.geometry
@@ -234,7 +234,7 @@ class Cluster:
         def members(nodes: Iterable[str]) -> tuple[SetMember, ...]:
             return tuple(view.by_node.get(node) or SetMember(node, (), ()) for node in nodes)
 
-        alive, is_far = {self.me, *self.membership.alive()}, self.topology.is_far
+        alive, is_far = {self.me, *self.membership.alive()}, self.topology.is_at_other_site
         online_members = members(node for node in view.by_node if node in alive)
         lock_servers = members(node for node in self.lock_servers if node in alive)
         return Reachability(
@@ -246,7 +246,7 @@ class Cluster:
             all_lock_servers=self.lock_servers,
             lock_servers=lock_servers,
             can_lock=len(lock_servers) > len(self.lock_servers) // 2,
-            not_dead=members(self.not_dead()),
+            not_dead=members(self.not_offline()),
         )
 
     def online_members(self, view: SetView) -> list[SetMember]:
@@ -265,7 +265,7 @@ class Cluster:
         all_live = self.reach(view).slots == view.n
         return all_live and view.by_node.keys().isdisjoint(self.membership.quiet())
 
-    def not_dead(self) -> tuple[str, ...]:
+    def not_offline(self) -> tuple[str, ...]:
         """Returns the nodes that are not declared offline, which receive one-way messages."""
         return tuple(n for n in self.nodes if n == self.me or not self.membership.is_dead(n))
 

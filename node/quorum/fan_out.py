@@ -16,7 +16,7 @@ from node.errors import DeadlineExceeded
 K = TypeVar("K", bound=Hashable)
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
-_LOOK_S = 0.05  # how often `all_but` checks for unresponsive nodes
+_LOOK_S = 0.05  # how often `until_only_quiet_pending` checks for unresponsive nodes
 
 
 def _never() -> bool:
@@ -80,7 +80,7 @@ class FanOut(Generic[K, T]):
             timer.cancel()
             self._waiter, self._enough = None, _never  # `enough` may refer to this object
 
-    async def all_but(
+    async def until_only_quiet_pending(
         self, silent: Callable[[K], bool], enough: Callable[[], bool] = _never
     ) -> None:
         """Waits until `enough()` holds or only `silent` keys are pending. The futures must have deadlines."""

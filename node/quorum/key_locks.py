@@ -225,7 +225,7 @@ class KeyLocks:
         """Releases the lock ahead of the commit notification."""
         if locked.release:
             deadline = self._clock.monotonic() + FINISH_TIMEOUT_S
-            self.release(self._cluster.not_dead(), locked.release, deadline)
+            self.release(self._cluster.not_offline(), locked.release, deadline)
         self.let_go(locked)
 
     def linger(self, locked: LockedKey) -> None:

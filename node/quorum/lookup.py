@@ -365,7 +365,7 @@ class Lookup:
 
         A reader that uses the old placement sees the fence and learns of the new one. Raises QuorumLost.
         """
-        horizon = ep.horizon(former.revision)
+        horizon = ep.fence_epoch(former.revision)
         found = await self.find(
             former, key, inline=inline, everywhere=True, fence=horizon, deadline=deadline
         )

@@ -162,7 +162,7 @@ class RemoteBucket:
         request_policy: RequestPolicy | None = None,
         renewed: Callable[[RemoteTargetConfig], Awaitable[RemoteTargetConfig]] | None = None,
     ) -> None:
-        """`request_policy` is None if the caller applies its own timeouts. `renewed` returns current credentials."""
+        """`request_policy` is None if the caller applies its own timeouts. `with_current_credentials` returns current credentials."""
         self._renewed = renewed
         self._remote = remote
         self._bucket = bucket  # "" addresses the endpoint itself
@@ -352,7 +352,7 @@ class Endpoints:
                 f"the target {name} is not in HOLDFAST_REPLICATION_TARGETS of this node"
             )
         request_policy = RequestPolicy(self._guard, row, f"{name}/{bucket}") if row else None
-        renewed = None if self._file is None else partial(self._file.renewed, name)
+        renewed = None if self._file is None else partial(self._file.with_current_credentials, name)
         return RemoteBucket(remote, bucket, self._send, self._clock, request_policy, renewed)
 
 

@@ -25,7 +25,9 @@ class CredentialReloader:
         self._read_at = -math.inf
         self._problem = ""
 
-    async def renewed(self, name: str, remote: RemoteTargetConfig) -> RemoteTargetConfig:
+    async def with_current_credentials(
+        self, name: str, remote: RemoteTargetConfig
+    ) -> RemoteTargetConfig:
         """Returns the target with its current credentials and region.
 
         Its address stays the one that the node started with: an upload must not change servers half-way.

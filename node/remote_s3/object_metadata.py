@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from urllib.parse import urlencode
 
 from node.errors import CodedError
-from node.model.cold_storage import own_headers
+from node.model.cold_storage import headers_without_storage_state
 from node.model.grants import ACL
 from node.model.objects import Subresource
 from node.model.protection import Protection
@@ -33,7 +33,7 @@ def unexpired(protection: Protection, now_s: float) -> Protection:
 
 def headers_of(record: Record, protection: Protection) -> dict[str, str]:
     """Returns the headers for a PUT of the object. The ACL is omitted, because a target without ACLs rejects it."""
-    found = {name: text_of(value) for name, value in own_headers(record).items()}
+    found = {name: text_of(value) for name, value in headers_without_storage_state(record).items()}
     found |= {f"x-amz-meta-{name}": text_of(value) for name, value in record.metadata.items()}
     if record.tags:
         found["x-amz-tagging"] = urlencode(record.tags)

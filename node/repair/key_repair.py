@@ -380,7 +380,7 @@ class KeyRepairer:
         if whole.keys() >= set(wanted.values()):
             return {slot: good[shard] for slot, shard in wanted.items()}
         try:
-            data = stripes.joined(whole, record.size, record.k, record.n)
+            data = stripes.decode_single_stripe(whole, record.size, record.k, record.n)
         except stripes.NotEnoughShards as error:
             raise QuorumLost(f"too few intact shards: {error}") from error
         frames = stripes.inline_frames(data, part.data_id, record.k, record.n)
@@ -463,7 +463,7 @@ class KeyRepairer:
                         for row in rows:
                             begin = row.row * size
                             frame = slab.view[begin : begin + size]
-                            stripes.fill(
+                            stripes.write_frame(
                                 frame, payloads[row.shard], part.data_id, row.shard, stripe
                             )
                     finally:

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from node import limits
-from node.buckets.registry import BucketRegistry, write_renewed
+from node.buckets.registry import BucketRegistry, write_with_bucket_retry
 from node.buckets.repair_pause import PauseSwitch
 from node.buckets.system_documents import DocumentConflict
 from node.buckets.throttle import Throttle
@@ -230,7 +230,7 @@ class RepairQueue:
             return
         shards = self._repairer.inline_shards(found, range(view.n))
         bucket, name = records.split_catalog_key(key)
-        await write_renewed(
+        await write_with_bucket_retry(
             self._writer,
             self._buckets,
             view,

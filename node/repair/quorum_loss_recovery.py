@@ -24,7 +24,7 @@ from node.quorum.erasure_sets import Cluster, SetView
 from node.repair.key_repair import promises_needed
 
 
-def are_too_few(cluster: Cluster, view: SetView) -> bool:
+def is_quorum_lost(cluster: Cluster, view: SetView) -> bool:
     """Returns whether fewer than W drives of the set still have their registers."""
     return view.n - len(cluster.rebuilding_slots(view)) < promises_needed(view)
 

@@ -229,7 +229,7 @@ class DriveRebuilder:
             until=until,
         )
         for key, outcome in healed.items():
-            if reason := _why_not(outcome):
+            if reason := _failure_reason(outcome):
                 progress.lacking[key] = reason
             else:
                 progress.lacking.pop(key, None)
@@ -246,7 +246,7 @@ class DriveRebuilder:
         if not progress.lacking or self._pause.paused:
             return
         keys = sorted(progress.lacking)
-        if quorum_loss_recovery.are_too_few(self._cluster, view):
+        if quorum_loss_recovery.is_quorum_lost(self._cluster, view):
             dropped = 0
             for begin in range(0, len(keys), REDUNDANCY_SCAN_PAGE):
                 page = keys[begin : begin + REDUNDANCY_SCAN_PAGE]
@@ -287,7 +287,7 @@ def _is_full(progress: RebuildProgress) -> bool:
     return len(progress.lacking) >= MAX_REBUILD_RETRY_KEYS
 
 
-def _why_not(outcome: RepairResult | HoldfastError) -> str:
+def _failure_reason(outcome: RepairResult | HoldfastError) -> str:
     """Returns why a key was not rebuilt, or "" if it was."""
     if isinstance(outcome, HoldfastError):
         return f"{type(outcome).__name__}: {outcome}"

@@ -11,10 +11,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from erasure.geometry import Geometry
-from node.buckets.registry import BucketRegistry, write_renewed
+from node.buckets.registry import BucketRegistry, write_with_bucket_retry
 from node.errors import HoldfastError, NoSuchBucket, TargetFailed
 from node.limits import SYNC_BUDGET_S
-from node.model.conditions import DestinationOccupied, vacant
+from node.model.conditions import DestinationOccupied, if_vacant
 from node.model.encryption import SEALS
 from node.model.objects import ObjectReader
 from node.protocol import record as records
@@ -110,7 +110,7 @@ class Relocator:
             )
 
         try:
-            await write_renewed(
+            await write_with_bucket_retry(
                 self._writer,
                 self._buckets,
                 home,
@@ -119,7 +119,7 @@ class Relocator:
                 make,
                 shards=copy.shards(home.n) if inline else None,
                 staged=copy.staged(),
-                condition=vacant,
+                condition=if_vacant,
                 former=former,
                 deadline=self._clock.monotonic() + SYNC_BUDGET_S,
             )

@@ -50,14 +50,14 @@ class ClusterKeys:
     def links(self) -> tuple[bytes, ...]:
         return self._links
 
-    def seal_beat(self, body: bytes) -> list[bytes]:
+    def sign_heartbeat(self, body: bytes) -> list[bytes]:
         """Returns a heartbeat's MACs, one per secret."""
         return [hmac.digest(key, body, "sha256") for key in self._beats]
 
-    def beat_is_ours(self, body: bytes, macs: Sequence[bytes]) -> bool:
+    def verify_heartbeat(self, body: bytes, macs: Sequence[bytes]) -> bool:
         return any(
             hmac.compare_digest(expected, mac)
-            for expected in self.seal_beat(body)
+            for expected in self.sign_heartbeat(body)
             for mac in macs[:MAX_SECRETS]
         )
 

@@ -103,12 +103,12 @@ class PeerClient:
     async def stop(self) -> None:
         await asyncio.gather(*(link.stop() for link in self.links.values()))
 
-    def on_life(self, callback: Callable[[str], None]) -> None:
+    def on_peer_activity(self, callback: Callable[[str], None]) -> None:
         """Registers a callback for every batch received from a peer, which shows that it is online."""
         for link in self.links.values():
-            link.on_life = callback
+            link.on_peer_activity = callback
 
-    def on_trouble(self, notice: Callable[[str, LinkFailure], None]) -> None:
+    def on_link_failure(self, notice: Callable[[str, LinkFailure], None]) -> None:
         """Registers a callback for when the reason for a peer's connection failure changes."""
         self._on_trouble = notice
 
@@ -143,7 +143,7 @@ class PeerClient:
     def linked(self, peer: str, lane: Lane = Lane.FAST) -> bool:
         return self.links[(peer, lane)].state is LinkState.READY
 
-    def troubles(self) -> dict[str, LinkFailure]:
+    def link_failures(self) -> dict[str, LinkFailure]:
         """Returns the connection failure of each unreachable peer, for the console and the readiness page."""
         return dict(self._troubles)
 
@@ -212,7 +212,7 @@ class PeerClient:
     def _ready(self, link: Link) -> None:
         self._troubles.pop(link.peer, None)
         self._linked_once.add(link.peer)
-        link.on_life(link.peer)
+        link.on_peer_activity(link.peer)
         self._guard.probe_succeeded(self._guard.target("peer", link.peer, link.lane))
 
     def _lost(self, link: Link, error: HoldfastError) -> None:

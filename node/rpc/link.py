@@ -111,7 +111,7 @@ class Link:
         self._rng = rng
         self._on_ready = on_ready
         self._on_lost = on_lost
-        self.on_life = on_life
+        self.on_peer_activity = on_life
         self._queue: collections.deque[_Outgoing] = collections.deque()
         self._waiting: dict[int, asyncio.Future[bytes]] = {}
         self._next_id = 1
@@ -381,7 +381,7 @@ class Link:
     def _take(self, body: memoryview) -> None:
         """Delivers a batch of replies. Batch objects are not reused, because they free memory only when dropped."""
         batch = pb.Batch.FromString(body)  # type: ignore[arg-type]  # it takes any buffer
-        self.on_life(self.peer)
+        self.on_peer_activity(self.peer)
         unconfirmed = self._unconfirmed
         for reply in batch.replies:
             while unconfirmed and unconfirmed[0].confirmed_by <= reply.id:

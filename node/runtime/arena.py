@@ -38,7 +38,7 @@ class SlabQuota(enum.IntEnum):
     SPARE = 2
 
 
-def new_memory(size_bytes: int) -> int:
+def create_shared_memory(size_bytes: int) -> int:
     """Creates the shared memory for an arena and returns its descriptor."""
     descriptor = os.memfd_create("holdfast-arena", os.MFD_CLOEXEC)
     os.ftruncate(descriptor, size_bytes)
@@ -104,7 +104,7 @@ class Arena:
         assert size_bytes > 0 and size_bytes % PAGE_BYTES == 0
         self.size_bytes = size_bytes
         self.base = owner << ARENA_SHIFT
-        self.descriptor = new_memory(size_bytes) if descriptor is None else descriptor
+        self.descriptor = create_shared_memory(size_bytes) if descriptor is None else descriptor
         self._map = mmap.mmap(self.descriptor, size_bytes)
         self.memory = memoryview(self._map)
         self.free_bytes = size_bytes

@@ -26,7 +26,7 @@ from typing import cast
 
 from node import limits
 from node.errors import HoldfastError, TargetFailed
-from node.runtime.buffers import uncleared
+from node.runtime.buffers import uninitialized_buffer
 from node.runtime.tls import CertificateBundle, Certificates, as_file
 
 CONNECT_S = 2.0
@@ -156,7 +156,7 @@ class FramedConnection(asyncio.BufferedProtocol):
             if kind not in _KINDS or length > limits.PEER_MAX_MESSAGE_BYTES:
                 self.abort()
                 return
-            self._kind, self._body = FrameKind(kind), uncleared(length)
+            self._kind, self._body = FrameKind(kind), uninitialized_buffer(length)
             if length:
                 self._room = memoryview(self._body)
                 return
@@ -373,7 +373,7 @@ class TcpConnectionPool:
             self._port = 0  # use gRPC until the listener is found again
             raise
 
-    def give_back(self, pipe: FramedConnection) -> None:
+    def release_connection(self, pipe: FramedConnection) -> None:
         if self.is_usable and len(self._spare) < SPARE:
             pipe.spare_since = asyncio.get_running_loop().time()
             self._spare.append(pipe)
@@ -456,4 +456,4 @@ class OpenedStream:
             self._ended = True
             pipe.put(FrameKind.END)
         self._over = True
-        self._lane.give_back(pipe)
+        self._lane.release_connection(pipe)

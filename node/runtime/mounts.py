@@ -7,7 +7,7 @@ import os
 from node.storage_engine.layout import awaits_new_drive
 
 
-def may_be_taken(path: str) -> bool:
+def may_adopt_drive(path: str) -> bool:
     """Returns whether an empty drive may be adopted automatically. May block on a hung mount."""
     return is_own_mount(path) or awaits_new_drive(path)
 

@@ -19,7 +19,7 @@ _STRANGE_ISSUERS = frozenset({2, 18, 19, 20, 21, 24, 79})
 _NO_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
 
 
-def own_fault(mine: Certificates, host: str) -> str:
+def local_certificate_problem(mine: Certificates, host: str) -> str:
     """Returns why peers would reject this node's certificate for `host`, or "" if it is valid."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     asking = _context(mine, ssl.PROTOCOL_TLS_CLIENT).wrap_bio(
@@ -38,14 +38,14 @@ def own_fault(mine: Certificates, host: str) -> str:
     return ""
 
 
-async def fault_between(mine: Certificates, peer: str) -> str:
+async def peer_certificate_problem(mine: Certificates, peer: str) -> str:
     """Returns the certificate problem that prevents connecting to a peer, or "" if there is none."""
     host, _, port = peer.rpartition(":")
     host = host.strip("[]")
     context = _context(mine, ssl.PROTOCOL_TLS_CLIENT)
     for pause_s in (STEP_TIMEOUT_S, 0.0):
         try:
-            if await _is_welcome(context, host, int(port)):
+            if await _peer_accepts_certificate(context, host, int(port)):
                 return ""
         except ssl.SSLCertVerificationError as error:
             return f"the peer's certificate: {_explain(error, 'serverAuth', host, mine.files)}"
@@ -62,7 +62,7 @@ async def fault_between(mine: Certificates, peer: str) -> str:
     )
 
 
-async def _is_welcome(context: ssl.SSLContext, host: str, port: int) -> bool:
+async def _peer_accepts_certificate(context: ssl.SSLContext, host: str, port: int) -> bool:
     """Returns whether the peer accepts this node's certificate, which it checks after the handshake."""
     async with asyncio.timeout(STEP_TIMEOUT_S):
         reader, writer = await asyncio.open_connection(host, port, ssl=context)

@@ -19,7 +19,7 @@ _KINDS = {
 }
 
 
-def line_of(
+def format_log_line(
     request: Request,
     info: BucketInfo,
     *,

@@ -18,7 +18,7 @@ from node import limits
 from node.config.settings import Settings
 from node.guard.bulkhead import Bulkhead
 from node.guard.guard import Guard
-from node.guard.memory_budget import divide
+from node.guard.memory_budget import split_memory_limit
 from node.guard.policy import S3_OPERATIONS
 from node.http.asgi import Receive, Scope, Send
 from node.identity.service import Identity
@@ -161,7 +161,7 @@ def create_app(
         guard,
         S3_OPERATIONS,
         metrics,
-        request_bytes or divide(settings.memory_limit_bytes).request_bytes,
+        request_bytes or split_memory_limit(settings.memory_limit_bytes).request_bytes,
         log,
         trace,
     )

@@ -64,7 +64,7 @@ def is_presigned_origin(query: Mapping[str, str], origin: str | None) -> bool:
     return bool(origin) and query.get(ORIGIN) == origin and "X-Amz-Signature" in query
 
 
-def rules_of(document: Element) -> tuple[Rule, ...]:
+def parse_cors_rules(document: Element) -> tuple[Rule, ...]:
     """Returns the rules of a CORSConfiguration that matches GRAMMAR. Raises InvalidRequest or MalformedXML."""
     found = tuple(_rule(element) for element in xml_bodies.children(document, "CORSRule"))
     if len(found) > MAX_RULES:

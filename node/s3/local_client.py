@@ -16,7 +16,7 @@ from iam.claim import Authentication, AuthKind
 from iam.errors import AuthError
 from node.errors import CodedError, HoldfastError
 from node.http.asgi import Message, Receive, Scope, with_receive_timeout
-from node.http.proxies import sender
+from node.http.proxies import client_origin
 from node.identity.callers import Authenticated, Caller
 from node.model.bucket_import import ImportOptions
 from node.model.buckets import BucketInfo
@@ -27,12 +27,12 @@ from node.model.objects import MetadataEdit, ObjectReader
 from node.objects.store import ObjectStore
 from node.observe.log import request_id as request_ids
 from node.s3 import errors
-from node.s3.access_log import line_of
+from node.s3.access_log import format_log_line
 from node.s3.authorization import acl
 from node.s3.bucket_imports import BucketImporter, DryRunStore, ImportResult
 from node.s3.handlers import objects, rewrite_in_place
 from node.s3.handlers.buckets import delete as delete_bucket
-from node.s3.handlers.buckets import seen_by
+from node.s3.handlers.buckets import owner_visibility_filter
 from node.s3.handlers.steps.execution import authorize, perform
 from node.s3.handlers.steps.object_records import head_record
 from node.s3.messages import header_support
@@ -78,7 +78,7 @@ class LocalS3Client:
             knows_all = False
         # The condition keys of a top-level listing.
         request.context = {**request.context, "s3:prefix": "", "s3:delimiter": "/"}
-        mine, seen = seen_by(request), []
+        mine, seen = owner_visibility_filter(request), []
         for number, info in enumerate(await self._services.store.list_buckets(deadline=deadline)):
             if number % _YIELD_EVERY == _YIELD_EVERY - 1:
                 await asyncio.sleep(0)
@@ -333,7 +333,7 @@ class LocalS3Client:
             with suppress(HoldfastError):  # there is no access log before the cluster is ready
                 request.store.log_access(
                     request.bucket,
-                    lambda info: line_of(
+                    lambda info: format_log_line(
                         request,
                         info,
                         status=status,
@@ -359,7 +359,7 @@ class LocalS3Client:
             check_bucket_name(bucket)
             check_key(key)
         services = self._services
-        client_ip, scheme = sender(scope, services.trusted_proxies)
+        client_ip, scheme = client_origin(scope, services.trusted_proxies)
         request = Request(
             method=_ROWS[name].method,
             raw_path=scope["path"].encode(),

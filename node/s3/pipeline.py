@@ -33,7 +33,7 @@ from node.http.asgi import (
     Send,
     with_receive_timeout,
 )
-from node.http.proxies import sender
+from node.http.proxies import client_origin
 from node.model.objects import ObjectReader
 from node.observe import audit
 from node.observe.log import get_logger
@@ -41,7 +41,7 @@ from node.observe.log import request_id as request_ids
 from node.observe.metrics.requests import RequestMetrics
 from node.observe.ring_buffers import RingBuffer, TracedRequest
 from node.s3 import errors
-from node.s3.access_log import line_of
+from node.s3.access_log import format_log_line
 from node.s3.admission import Admission, Permit, TrafficClass, classify
 from node.s3.errors import ErrorResponse
 from node.s3.handlers.steps.execution import authorize, perform
@@ -113,7 +113,7 @@ class S3Pipeline:
         services = self._services
         extensions = scope.get("extensions", {})
         began = extensions.get(BEGAN) or services.clock.monotonic()
-        client_ip, scheme = sender(scope, services.trusted_proxies)
+        client_ip, scheme = client_origin(scope, services.trusted_proxies)
         request = Request(
             method=scope["method"],
             raw_path=scope["raw_path"],
@@ -284,11 +284,11 @@ class S3Pipeline:
             await responder.whole(reply.status, reply.headers, reply.body)
             return
         size = reading.end - reading.start
-        if max(size, reading.least_bytes) > limits.SMALL_BODY_BYTES:
+        if max(size, reading.min_memory_bytes) > limits.SMALL_BODY_BYTES:
             assert responder.client is not None
             try:
                 await self._admission.move(
-                    responder.client, TrafficClass.DOWNLOAD, reading.least_bytes, size
+                    responder.client, TrafficClass.DOWNLOAD, reading.min_memory_bytes, size
                 )
             except BaseException:
                 await reading.close()
@@ -388,7 +388,7 @@ class S3Pipeline:
             with suppress(HoldfastError):  # there is no access log before the cluster is ready
                 self._services.store.log_access(
                     request.bucket,
-                    lambda info: line_of(
+                    lambda info: format_log_line(
                         request,
                         info,
                         status=responder.status,

@@ -11,7 +11,7 @@ from urllib.parse import quote
 from iam.model import canonical_id, owner_shown
 from node.errors import CodedError
 from node.model.replication import status
-from node.model.versions import NULL, is_own_id, is_source_id, shown_id
+from node.model.versions import NULL, client_visible_id, is_own_id, is_source_id
 from node.protocol.record import Record
 from node.remote_s3.object_metadata import text_of
 from node.s3.messages import codec
@@ -99,7 +99,7 @@ def object_headers(request: Request, record: Record) -> Headers:
         (b"Accept-Ranges", b"bytes"),
     ]
     if record.system or record.version_id:
-        found += own_headers(record)
+        found += version_and_encryption_headers(record)
     stored = record.headers
     if "response-" in "".join(request.query):
         stored = {**stored, **_overrides(request)}
@@ -147,10 +147,10 @@ def requested_version(version_id: str | None) -> str:
     )
 
 
-def own_headers(record: Record) -> Headers:
+def version_and_encryption_headers(record: Record) -> Headers:
     """Returns the version id and encryption headers that every response about an object has."""
     return [*encryption_headers(record.system), *version_header(record)]
 
 
 def version_header(record: Record) -> Headers:
-    return [(b"x-amz-version-id", shown_id(record).encode())] if record.version_id else []
+    return [(b"x-amz-version-id", client_visible_id(record).encode())] if record.version_id else []

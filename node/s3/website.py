@@ -96,10 +96,10 @@ def _target(replacement: str, rest: str) -> str:
 @lru_cache(maxsize=256)
 def site_of(text: str) -> WebsiteConfig:
     """Parses a stored configuration."""
-    return checked(xml_bodies.parse(text.encode(), "WebsiteConfiguration"))
+    return validate_website(xml_bodies.parse(text.encode(), "WebsiteConfiguration"))
 
 
-def checked(document: Element) -> WebsiteConfig:
+def validate_website(document: Element) -> WebsiteConfig:
     """Validates a document that matches GRAMMAR and returns its site. Raises InvalidArgument or InvalidRequest."""
     parts = {xml_bodies.local(part.tag): part for part in document}
     everything = parts.get("RedirectAllRequestsTo")

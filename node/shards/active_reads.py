@@ -39,7 +39,7 @@ class ActiveReads:
         began, _, _ = next(iter(self._readings.values()), (float("inf"), 0, ()))
         return began <= self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S
 
-    async def renew_keeps(self, deadline: float) -> None:
+    async def renew_holds(self, deadline: float) -> None:
         """Sends the data ids of long reads to all drives of their sets. The next renewal makes up for a lost one."""
         before = self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S
         for view in self._cluster.views:

@@ -14,7 +14,7 @@ from erasure.geometry import Geometry
 from erasure.stripe import StripeLayout
 from node.drives.gate import DriveGate
 from node.errors import QuorumLost, Shed
-from node.guard.thread_timeout import done_in_time
+from node.guard.thread_timeout import await_with_timeout
 from node.limits import (
     BUFFER_WAIT_S,
     INLINE_SHARD_BYTES,
@@ -123,7 +123,7 @@ class BodyWriter:
         if body.size <= SMALL_BODY_BYTES:
             frames = _digest_inline(body, memory, data_id, geometry)
         else:
-            frames = await done_in_time(
+            frames = await await_with_timeout(
                 self._cpu.run(_digest_inline, body, memory, data_id, geometry)
             )
         result = await body.finish()
@@ -225,7 +225,7 @@ class BodyWriter:
             self._cpu.run(stripes.encode, view, layout, stripe.index, n, data_id, body.digest)
         )
         try:
-            await done_in_time(work)
+            await await_with_timeout(work)
         except BaseException:
             # A thread cannot be cancelled, so the buffer is free only when the thread is done.
             work.add_done_callback(lambda _done: stripe.slab.release())

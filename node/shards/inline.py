@@ -48,4 +48,4 @@ def _joined(found: LookupResult, read_repair: ReadRepair) -> bytes:
             if shard_at[slot] not in good:
                 read_repair(slot, "rotten" if shard_at[slot] in shards else "missing")
         check_recoverable(record, len(shards) - len(good))
-    return stripes.joined(good, record.size, record.k, record.n)
+    return stripes.decode_single_stripe(good, record.size, record.k, record.n)

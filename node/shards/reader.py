@@ -115,7 +115,7 @@ class ShardedObjectReader:
         self._doubted: dict[int, int] = {}  # by failed row: the stripe at which to retry
 
     @property
-    def least_bytes(self) -> int:
+    def min_memory_bytes(self) -> int:
         """The memory held while a slow client reads."""
         largest = max((min(p.size, p.stripe_bytes) for p in self.record.parts), default=0)
         return -(-largest // self.record.k)
@@ -318,7 +318,7 @@ class InMemoryReader:
         self._data = memoryview(data).toreadonly()
 
     @property
-    def least_bytes(self) -> int:
+    def min_memory_bytes(self) -> int:
         return len(self._data)
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from erasure.stripe import StripeLayout
-from node.drives.gate import DriveGate, keeps_unfinished
+from node.drives.gate import DriveGate, may_have_open_file
 from node.errors import TargetFailed
 from node.limits import BUFFER_WAIT_S, SHARD_WRITER_LAG_S, STRIPES_IN_FLIGHT, SYNC_BUDGET_S
 from node.protocol import drive_ops
@@ -189,7 +189,7 @@ class ShardReceiver:
         for row, reply in zip(chosen, map(drive_ops.decode_reply, answers), strict=True):
             if isinstance(reply, drive_ops.Failed):
                 self.faults.setdefault(row, reply)
-                if keeps_unfinished(wanted[row], reply):
+                if may_have_open_file(wanted[row], reply):
                     self._leave(self._rows[row][0])
 
     def _leave(self, drive: bytes) -> None:

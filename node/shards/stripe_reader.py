@@ -80,7 +80,7 @@ class StripeReader:
                 local=view.node_of[slot] == me,
                 cost=(1.0 if slot in known else 2.0)
                 * (_QUIET_COST if slot in dear or shard in doubted else 1.0),
-                far=sources.cluster.topology.is_far(view.node_of[slot]),
+                far=sources.cluster.topology.is_at_other_site(view.node_of[slot]),
             )
             for shard, slot in self._slot_of.items()
             if slot not in barred and view.node_of[slot] in reachable

@@ -13,19 +13,19 @@ from erasure.codec import get_codec
 from erasure.errors import NotEnoughShards
 from erasure.stripe import CHECKSUM_BYTES, StripeLayout
 from node.limits import MIB, STRIPE_BATCH
-from node.runtime.buffers import uncleared
+from node.runtime.buffers import uninitialized_buffer
 
 DRIVE_RUN_BYTES = 2 * MIB  # maximum bytes of one shard in a batch of stripes
 
 __all__ = [
     "NotEnoughShards",
+    "decode_single_stripe",
     "encode",
-    "fill",
     "inline_frames",
-    "joined",
     "rebuild",
     "row_views",
     "stripes_per_batch",
+    "write_frame",
 ]
 
 
@@ -79,7 +79,9 @@ def inline_frames(
     return frame.seal_all_inline((*rows, *parity), data_id=data_id)
 
 
-def fill(target: memoryview, payload: memoryview, data_id: bytes, shard: int, stripe: int) -> None:
+def write_frame(
+    target: memoryview, payload: memoryview, data_id: bytes, shard: int, stripe: int
+) -> None:
     """Writes `payload` and its checksum into the frame `target`."""
     target[CHECKSUM_BYTES:] = payload
     frame.seal(target, data_id=data_id, shard=shard, block=stripe)
@@ -90,12 +92,12 @@ def rebuild(
 ) -> dict[int, memoryview]:
     """Reconstructs the wanted shards from any k payloads. Raises NotEnoughShards."""
     size = len(next(iter(payloads.values()), b""))
-    out = {shard: memoryview(uncleared(size)) for shard in wanted}
+    out = {shard: memoryview(uninitialized_buffer(size)) for shard in wanted}
     get_codec(k, n).reconstruct(payloads, list(wanted), list(out.values()))
     return out
 
 
-def joined(payloads: Mapping[int, memoryview], size: int, k: int, n: int) -> bytes:
+def decode_single_stripe(payloads: Mapping[int, memoryview], size: int, k: int, n: int) -> bytes:
     """Decodes a single-stripe object from at least k payloads. Raises NotEnoughShards."""
     missing = [shard for shard in range(k) if shard not in payloads]
     if missing:

@@ -200,7 +200,7 @@ class ClusterView:
             call = locks.transport.call(server, ForceRelease(resource), LOCK_ATTEMPT_S)
             task = asyncio.ensure_future(call)
             fan_out.add(server, task)
-        await fan_out.all_but(membership.is_quiet)
+        await fan_out.until_only_quiet_pending(membership.is_quiet)
         return True
 
     async def accept_drive(

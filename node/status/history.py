@@ -40,7 +40,7 @@ async def history(
     for peer in wanted:
         if peer in alive:
             fan_out.add(peer, node.peers.call(peer, Method.ADMIN, payload, deadline=until))
-    await fan_out.all_but(node.membership.is_quiet)
+    await fan_out.until_only_quiet_pending(node.membership.is_quiet)
     pages = {peer: _page.decode(answer) for peer, answer in fan_out.results.items()}
     if me in wanted:
         pages[me] = exchange.history(request)

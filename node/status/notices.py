@@ -50,7 +50,7 @@ def _links(node: Node) -> list[str]:
     explained = node.peers.peers if node.settings.node in faults else faults
     return [
         f"{peer}: {trouble.message}"
-        for peer, trouble in node.peers.troubles().items()
+        for peer, trouble in node.peers.link_failures().items()
         if trouble.reason != "unreachable"
         or (node.membership.state(peer).status is PeerStatus.UP and peer not in explained)
     ]

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from node.admin_api import models
 from node.errors import CodedError
-from node.model.replication import LATE, REPLICATION, rules_of
+from node.model.replication import LATE, REPLICATION, stored_rules
 
 if TYPE_CHECKING:
     from node.status.ports import Engine
@@ -22,7 +22,7 @@ async def replication(
             "ReplicationConfigurationNotFoundError", f"{bucket} has no replication configuration"
         )
     events = [event for event in await engine.replication.held() if event.bucket == bucket]
-    names = {rule.destination for rule in rules_of(info.settings[REPLICATION])}
+    names = {rule.destination for rule in stored_rules(info.settings[REPLICATION])}
     now_s = engine.cluster.clock.now()
     destinations = []
     for name in sorted(names | {event.target for event in events}):

@@ -396,7 +396,7 @@ class StatusExchange:
         fan_out: FanOut[str, bytes] = FanOut()
         for peer in node.membership.alive():
             fan_out.add(peer, node.peers.call(peer, method, payload, deadline=deadline))
-        await fan_out.all_but(silent)
+        await fan_out.until_only_quiet_pending(silent)
         now = node.clock.monotonic()
         for peer, answer in fan_out.results.items():
             self.cached[peer] = (now, _facts.decode(answer))

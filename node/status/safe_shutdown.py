@@ -94,7 +94,7 @@ async def _unstable_peers(node: Node, deadline: float) -> list[str]:
     fan_out: FanOut[str, bytes] = FanOut()
     for peer in alive:
         fan_out.add(peer, node.peers.call(peer, Method.ADMIN, _ask, deadline=until))
-    await fan_out.all_but(membership.is_quiet)
+    await fan_out.until_only_quiet_pending(membership.is_quiet)
     found = []
     for peer in alive:
         if peer in fan_out.results:

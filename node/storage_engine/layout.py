@@ -97,7 +97,7 @@ def awaits_new_drive(path: str) -> bool:
     )
 
 
-def mark_retired_spent(path: str) -> None:
+def mark_retired_obsolete(path: str) -> None:
     """Marks the retired data as no longer needed, because the rebuild has finished."""
     with contextlib.suppress(OSError):  # there is none, or the operator is deleting it
         os.close(
@@ -144,10 +144,10 @@ def read_format(path: str) -> bytes:
 
 def write_format(path: str, data: bytes) -> None:
     """Writes format.json atomically and durably."""
-    _write_whole(path, FORMAT_NAME, data)
+    _write_atomically(path, FORMAT_NAME, data)
 
 
-def _write_whole(path: str, name: str, data: bytes) -> None:
+def _write_atomically(path: str, name: str, data: bytes) -> None:
     temporary = os.path.join(path, f"{name}.new")
     try:
         with open(temporary, "wb") as file:
@@ -182,7 +182,7 @@ class IdentityCopy:
         with self._lock:
             if op.version >= self._version:
                 space.need(len(op.data))
-                _write_whole(self._path, IDENTITY_NAME, op.data)
+                _write_atomically(self._path, IDENTITY_NAME, op.data)
                 self._version = op.version
         return drive_ops.Done()
 

@@ -239,7 +239,7 @@ class Store:
     def end_batch(self, waiting: list[Encoded], now: list[Encoded]) -> None:
         """Writes the pending batch. The caller then sends `now`; replies left in `waiting` follow the flush."""
         self.files.new_batch = True
-        changed = self.catalog.write_out()
+        changed = self.catalog.write_pending_batch()
         flushed = None
         if self.catalog.unlinks:
             flushed, self.catalog.unlinks = self._unlinks.add(self.catalog.unlinks), []
@@ -269,14 +269,14 @@ class Store:
 
     def _filled(self, op: drive_ops.FinishRebuild) -> tuple[drive_ops.Reply, bool]:
         answer = self._keys.filled(op)
-        layout.mark_retired_spent(self._options.path)
+        layout.mark_retired_obsolete(self._options.path)
         return answer
 
     def _owned(self, data_id: bytes) -> bool:
         return data_id in self.catalog.staged or self.catalog.data(data_id) is not None
 
     def _keep(self, op: drive_ops.ShardPin) -> tuple[drive_ops.Reply, bool]:
-        self._unlinks.are_read(op.data_ids)
+        self._unlinks.mark_being_read(op.data_ids)
         return drive_ops.Done(), False
 
     def _free_space_if_tight(self) -> None:
@@ -317,7 +317,7 @@ class Store:
         written = False
         try:
             if tidy:
-                self.catalog.write_out()
+                self.catalog.write_pending_batch()
                 self.catalog.engine.flush()
                 for data_id in (*self.files.leaving(), *self._unlinks.all()):
                     self.files.remove(data_id)

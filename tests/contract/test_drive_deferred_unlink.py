@@ -84,14 +84,14 @@ def test_unlink_is_postponed_while_a_file_is_read() -> None:
     unlinks = DeferredUnlinks(lambda _: False, 10.0, lambda: now)
     unlinks.add([b"read", b"unread"])()
     now = 109.0
-    unlinks.are_read([b"read"])
+    unlinks.mark_being_read([b"read"])
     now = 118.0
-    unlinks.are_read([b"read", b"of another drive"])
+    unlinks.mark_being_read([b"read", b"of another drive"])
     assert unlinks.due() == [b"unread"]
     now = 127.0
     assert unlinks.due() == []
     now = 128.0
     assert unlinks.due() == [b"read"], "no reader renewed it"
     unlinks.add([b"wanted for its room"])()
-    unlinks.are_read([b"wanted for its room"])
+    unlinks.mark_being_read([b"wanted for its room"])
     assert unlinks.due(all_of_them=True) == [b"wanted for its room"]

@@ -11,7 +11,7 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol.drive_ops import DriveFault
 from node.protocol.register import RepairTransition
-from node.runtime.mounts import may_be_taken
+from node.runtime.mounts import may_adopt_drive
 from tests.contract.drive_harness import (
     DRIVE,
     FORMAT,
@@ -142,13 +142,13 @@ async def test_a_catalog_that_lost_its_rows_is_refused_until_it_is_retired(tmp_p
             failed = await world.ask(drive_ops.HealthCheck())
             assert isinstance(failed, drive_ops.Failed) and failed.fault == DriveFault.CORRUPT
             assert "holdfast drive rebuild" in failed.detail
-        assert not may_be_taken(str(tmp_path))
+        assert not may_adopt_drive(str(tmp_path))
         assert await world.ask(drive_ops.RetireContents(), NO_DRIVE) == drive_ops.Done()
         assert (tmp_path / "retired" / "format.json").read_bytes() == FORMED
         assert await world.ask(drive_ops.FormatRead(), NO_DRIVE) == drive_ops.Blob(b"")
-        assert may_be_taken(str(tmp_path)), "also where its node ends now"
+        assert may_adopt_drive(str(tmp_path)), "also where its node ends now"
         assert await world.ask(drive_ops.FormatWrite(FORMED), NO_DRIVE) == drive_ops.Done()
-        assert not may_be_taken(str(tmp_path))
+        assert not may_adopt_drive(str(tmp_path))
         assert fault(await world.ask(drive_ops.Read(HAD))) == DriveFault.REBUILDING
 
 

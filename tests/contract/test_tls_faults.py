@@ -12,7 +12,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from node.config.tls import TlsFiles
 from node.runtime.grpc_wire import GrpcServer
 from node.runtime.tls import Certificates
-from node.runtime.tls_diagnosis import fault_between, own_fault
+from node.runtime.tls_diagnosis import local_certificate_problem, peer_certificate_problem
 from tests.fakes.authority import DAY, Authority
 
 SERVER, CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
@@ -52,12 +52,14 @@ async def test_certificate_fault_is_diagnosed(tmp_path: Path, kind: str) -> None
     authority = Authority(tmp_path)
     files = certificate(kind, authority, tmp_path)
     by_its_node, by_a_peer = EXPECTED_FAULTS[kind]
-    fault = own_fault(Certificates(files), "127.0.0.1")
+    fault = local_certificate_problem(Certificates(files), "127.0.0.1")
     assert by_its_node in fault and bool(fault) == bool(by_its_node)
     server = GrpcServer(no_streams, lambda beat: beat, Certificates(files))
     port = await server.start("127.0.0.1", 0)
     try:
-        fault = await fault_between(Certificates(authority.files("mine")), f"127.0.0.1:{port}")
+        fault = await peer_certificate_problem(
+            Certificates(authority.files("mine")), f"127.0.0.1:{port}"
+        )
         assert by_a_peer in fault and bool(fault) == bool(by_a_peer)
     finally:
         await server.stop()
@@ -71,18 +73,20 @@ async def test_rejected_certificate_is_distinguished_from_offline_peer(
     port = await server.start("127.0.0.1", 0)
     refused = Certificates(authority.files("refused", uses=[SERVER]))
     try:
-        fault = await fault_between(refused, f"127.0.0.1:{port}")
+        fault = await peer_certificate_problem(refused, f"127.0.0.1:{port}")
         assert "does not accept this node's certificate" in fault
     finally:
         await server.stop()
-    assert await fault_between(refused, f"127.0.0.1:{port}") == ""
+    assert await peer_certificate_problem(refused, f"127.0.0.1:{port}") == ""
 
 
 async def test_peer_without_tls_is_diagnosed(tmp_path: Path) -> None:
     server = GrpcServer(no_streams, lambda beat: beat)
     port = await server.start("127.0.0.1", 0)
     try:
-        fault = await fault_between(Certificates(Authority(tmp_path).files()), f"127.0.0.1:{port}")
+        fault = await peer_certificate_problem(
+            Certificates(Authority(tmp_path).files()), f"127.0.0.1:{port}"
+        )
         assert "not use TLS" in fault
     finally:
         await server.stop()

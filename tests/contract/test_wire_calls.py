@@ -265,8 +265,8 @@ async def test_unresolvable_names_and_closed_ports_only_fail_calls() -> None:
         for name in names:
             with pytest.raises((TargetFailed, DeadlineExceeded, TargetDown)):
                 await peers.call(name, Method.DRIVE_OPS, b"", deadline=within(4))
-            await until(lambda name=name: name in peers.troubles())  # type: ignore[misc]
-            assert peers.troubles()[name].reason == "unreachable"
+            await until(lambda name=name: name in peers.link_failures())  # type: ignore[misc]
+            assert peers.link_failures()[name].reason == "unreachable"
 
 
 PEER_PROCESS = """
@@ -366,13 +366,13 @@ async def test_a_wrong_secret_is_a_clear_error_on_both_sides_and_counted() -> No
         listening(Callee(secret=b"another cluster's")) as callee,
         caller(callee.name, linked=False) as peers,
     ):
-        await until(lambda: callee.name in peers.troubles())
-        trouble = peers.troubles()[callee.name]
+        await until(lambda: callee.name in peers.link_failures())
+        trouble = peers.link_failures()[callee.name]
         assert trouble.reason == WRONG_SECRET
         assert trouble.message == (
             f"peer {callee.name} does not share this cluster's secret (HOLDFAST_CLUSTER_SECRET)"
         )
-        await until(lambda: peers.troubles()[callee.name].count >= 8)
+        await until(lambda: peers.link_failures()[callee.name].count >= 8)
         assert callee.inbound is not None
         assert callee.inbound.refused[WRONG_SECRET] >= 4
         with pytest.raises((TargetFailed, TargetDown)):
@@ -384,16 +384,16 @@ async def test_callers_that_are_not_in_the_volume_list_are_refused() -> None:
         listening(Callee(callers=("other:1",))) as callee,
         caller(callee.name, linked=False) as peers,
     ):
-        await until(lambda: callee.name in peers.troubles())
-        assert peers.troubles()[callee.name].reason == UNKNOWN_NODE
+        await until(lambda: callee.name in peers.link_failures())
+        assert peers.link_failures()[callee.name].reason == UNKNOWN_NODE
 
 
 async def test_callee_with_another_name_is_refused() -> None:
     async with listening(Callee()) as callee:
         alias = f"localhost:{callee.port}"
         async with caller(alias, linked=False) as peers:
-            await until(lambda: alias in peers.troubles())
-            assert peers.troubles()[alias].reason == WRONG_TARGET
+            await until(lambda: alias in peers.link_failures())
+            assert peers.link_failures()[alias].reason == WRONG_TARGET
 
 
 async def test_a_stale_incarnation_is_refused_and_cut_off() -> None:
@@ -409,8 +409,8 @@ async def test_a_stale_incarnation_is_refused_and_cut_off() -> None:
                 await old.call(callee.name, Method.DRIVE_OPS, b"x", deadline=within(5))
             await until(
                 lambda: (
-                    callee.name in old.troubles()
-                    and old.troubles()[callee.name].reason == STALE_INCARNATION
+                    callee.name in old.link_failures()
+                    and old.link_failures()[callee.name].reason == STALE_INCARNATION
                 )
             )
             assert await new.call(callee.name, Method.DRIVE_OPS, b"y", deadline=within(5)) == b"y"

@@ -34,7 +34,7 @@ class NoLinks:
     def kick(self, peer: str) -> None:
         pass
 
-    def on_life(self, callback: Callable[[str], None]) -> None:
+    def on_peer_activity(self, callback: Callable[[str], None]) -> None:
         pass
 
 

@@ -99,7 +99,7 @@ def registers_agree(world: CrashCluster) -> None:
             drives += 1
             named: dict[bytes, int] = {}
             for row, value in drive.disk.engine.scan(
-                row_format.REGISTER, row_format.after(row_format.REGISTER)
+                row_format.REGISTER, row_format.prefix_upper_bound(row_format.REGISTER)
             ):
                 entries = row_format.decode_register(row, value).entries
                 held = tuple(entry.epoch for entry in entries)
@@ -131,7 +131,7 @@ def no_orphaned_parts(world: CrashCluster) -> None:
     drive = world.up()[0].drives[0]
     found = []
     for row, value in drive.disk.engine.scan(
-        row_format.REGISTER, row_format.after(row_format.REGISTER)
+        row_format.REGISTER, row_format.prefix_upper_bound(row_format.REGISTER)
     ):
         bucket, _, name = row[1:].partition(b"\0")
         if bucket != b".holdfast.sys" or not name.startswith((b"part/", b"multipart/")):

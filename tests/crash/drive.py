@@ -74,7 +74,7 @@ class CrashDrive(MemoryDrive):
             self._flush_lazily()
 
     def _write_out(self) -> None:
-        self.catalog.write_out()
+        self.catalog.write_pending_batch()
         self._unreferenced += self.catalog.unlinks
         self.catalog.unlinks = []
 

@@ -394,7 +394,7 @@ class FakeNode:
         self.number, self.epochs = 0, EpochCache()
         self.notify_bucket_change = self.notify_identity_change = None
         self.worker_revisions = lambda: (1 << 62, 1 << 62)
-        self.bootstrap: Any = SimpleNamespace(end_of_move=world.end_of_move, is_stored=True)
+        self.bootstrap: Any = SimpleNamespace(end_of_move=world.finish_relocation, is_stored=True)
         self.facts: Any = NullMetrics()
         self.guard = Guard(self.clock, self.rng, self.metrics)
         self.activity = self.guard.requests.activity
@@ -561,7 +561,7 @@ class InProcessCluster:
         self.revision += 1
         self.publish_topology(only)
 
-    async def end_of_move(self, revision: int) -> None:
+    async def finish_relocation(self, revision: int) -> None:
         if revision == self.revision and self.former_weights is not None:
             self.former_weights = None
             self.revision += 1

@@ -244,7 +244,7 @@ def test_catalog_behaves_like_the_pure_register(
                 step(one, oracle, op)
                 assert states(one) == {key: oracle.answer(key) for key in KEYS}
                 assert one.catalog.tombstones == count_tombstones(one)
-            one.catalog.write_out()
+            one.catalog.write_pending_batch()
             if index in reopen:
                 one.catalog.close(clean=True)
                 one.open()
@@ -274,7 +274,7 @@ def test_power_off_leaves_a_prefix_with_all_that_was_synced(
         for index, batch in enumerate(script):
             for op in batch:
                 step(one, oracle, op)
-            one.catalog.write_out()
+            one.catalog.write_pending_batch()
             history.append(oracle.copy())
             if index in flushes:
                 one.flush()
@@ -307,7 +307,7 @@ def test_response_waits_only_for_unsynced_state(
                 new = {e.epoch for e in reply.entries} - known
                 if new or reply.highest > before.highest:
                     assert waits
-            one.catalog.write_out()
+            one.catalog.write_pending_batch()
             one.flush()
             durable = oracle.copy()
             for key in KEYS:

@@ -216,7 +216,7 @@ class SimWorkerEnvironment:
 
         worker = Worker(world.settings(box), machine, start, connect, 0)
         await worker.start()
-        ends = [worker.until_lost(), worker.until_failed(), worker.stopping.wait()]
+        ends = [worker.wait_for_main_exit(), worker.until_failed(), worker.stopping.wait()]
         tasks = [asyncio.ensure_future(each) for each in ends]
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         if tasks[2].done():

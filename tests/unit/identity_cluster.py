@@ -13,7 +13,7 @@ from node.errors import HoldfastError, QuorumLost
 from node.guard.guard import Guard
 from node.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys
 from node.identity.key_usage import KeyUsageTracker
-from node.identity.replica import DirectoryReplica, announcement, applied
+from node.identity.replica import DirectoryReplica, confirms_version, encode_announcement
 from node.identity.service import Identity
 from node.runtime.ports import Clock
 from tests.fakes.virtual_time import LoopClock, SeededRng
@@ -152,10 +152,10 @@ class Node:
             if node is self or node.name in self.unreachable or node.name in self.world.unnotified:
                 continue
             try:
-                answer = await node.identity.handle_announcement(announcement(version))
+                answer = await node.identity.handle_announcement(encode_announcement(version))
             except HoldfastError:
                 continue
-            done += applied(answer, version)
+            done += confirms_version(answer, version)
         return done
 
 

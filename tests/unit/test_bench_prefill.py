@@ -30,7 +30,7 @@ def test_prefilled_bucket_is_listed_and_counted(tmp_path: Path) -> None:
     keys = KeyOps(catalog, FreeSpace(str(tmp_path), NO_RESERVE))
     keys.commit(drive_ops.Commit(name, rec.encode(record)))
     keys.decided(drive_ops.MarkCommitted(name, epoch))
-    catalog.write_out()
+    catalog.write_pending_batch()
     catalog.engine.close()
 
     fill(tmp_path, "bucket", "k0", [f"k{n}" for n in range(1, 4)])

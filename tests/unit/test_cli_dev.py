@@ -119,10 +119,10 @@ def test_user_settings_are_forwarded_or_reported_as_ignored(tmp_path: Path) -> N
     assert settings.webhooks["audit"].value == "https://example.org/hook"
     assert settings.website_domain == "web.example.org"
     assert (settings.parity, settings.tls, settings.endpoint) == (None, None, None)
-    named = [line.partition(" is ignored")[0] for line in dev.ignored(environ)]
+    named = [line.partition(" is ignored")[0] for line in dev.ignored_setting_warnings(environ)]
     assert named == ["HOLDFAST_VOLUMES", "HOLDFAST_TLS_CERTIFICATE", "HOLDFAST_PARITY"]
     one_node = {"HOLDFAST_NODE": "a:1", "HOLDFAST_S3_LISTEN": ":1", "HOLDFAST_TLS_CA": "ca"}
-    assert len(dev.ignored(one_node)) == 3
+    assert len(dev.ignored_setting_warnings(one_node)) == 3
 
 
 def test_ignored_and_unforwarded_settings_exist_and_are_disjoint(tmp_path: Path) -> None:

@@ -335,7 +335,7 @@ async def test_sets_of_a_large_cluster_have_drives_of_every_site() -> None:
     assert cluster.pool.parity == 5
     topology = build_topology(world.settings("node1:9002"), cluster)
     for erasure_set in topology.sets:
-        assert sum(topology.is_far(node) for node in erasure_set.nodes) == 5
+        assert sum(topology.is_at_other_site(node) for node in erasure_set.nodes) == 5
     moved = BootstrapCluster(
         "a=node{1...9}:9002/data/disk1 b=node{10...19}:9002/data/disk1 c=node21:9002/data/disk1"
     )

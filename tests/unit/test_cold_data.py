@@ -11,7 +11,7 @@ import pytest
 from node.errors import CodedError, NoSuchKey, Unavailable
 from node.limits import MIB
 from node.model import cold_storage as cold
-from node.model.lifecycle_rules import rules_of
+from node.model.lifecycle_rules import stored_rules
 from node.model.objects import ByteRange
 from node.object_jobs import cold_storage, cold_transfer
 from node.objects import cold_reader as cold_reading
@@ -381,7 +381,7 @@ def test_cold_objects_survive_rebalance() -> None:
 
 
 def test_rules_name_the_class_of_a_transition() -> None:
-    (rule,) = rules_of(RULES)
+    (rule,) = stored_rules(RULES)
     assert [(each.storage_class, each.is_noncurrent) for each in rule.transitions] == [
         ("COLD", False),
         ("COLD", True),

@@ -67,10 +67,10 @@ def test_errors_accumulate_and_decay() -> None:
 
 def test_going_offline_counts_as_an_error_except_at_startup() -> None:
     group = ConditionGroup()
-    group.set_out("a", True)  # being offline at startup is not an error
+    group.set_out_of_service("a", True)  # being offline at startup is not an error
     assert group.members["a"].errors == 0 and group.members["a"].step is AvoidanceLevel.OUT
-    group.set_out("a", False)
-    group.set_out("a", True)
+    group.set_out_of_service("a", False)
+    group.set_out_of_service("a", True)
     assert group.members["a"].errors == 1 and group.members["a"].score == 0
 
 

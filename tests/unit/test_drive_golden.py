@@ -100,7 +100,7 @@ def test_decoded_row_values() -> None:
     row, value = STORED["register"]
     register = row_format.decode_register(row, value)
     assert register.highest == NEW and [e.epoch for e in register.entries] == [OLD, NEW]
-    assert row_format.embedded(register.entries[0].shard) == b"shard"
+    assert row_format.embedded_shard(register.entries[0].shard) == b"shard"
     assert register.entries[1].record == RECORDS["tombstone"]
     assert row_format.split_in_doubt(STORED["undecided"][0]) == (b"bucket\0key", NEW)
     assert row_format.decode_queue(*STORED["queue"]) == row_format.QueueRow(

@@ -57,10 +57,10 @@ class Drive:
         return answer
 
     def held(self) -> dict[str, UsageCounts]:
-        self.catalog.write_out()
+        self.catalog.write_pending_batch()
         found = dict.fromkeys(BUCKETS, (0, 0, 0, 0))
         for row, _ in self.disk.engine.scan(
-            row_format.REGISTER, row_format.after(row_format.REGISTER)
+            row_format.REGISTER, row_format.prefix_upper_bound(row_format.REGISTER)
         ):
             register = self.catalog.load(row[1:])
             bucket, key = rec.split_catalog_key(row[1:])
@@ -120,7 +120,7 @@ def test_counters_match_the_registers(seed: int) -> None:
         if rng.random() < 0.1:
             drive.disk.engine.flush(rng.randrange(5))
         if rng.random() < 0.05:
-            drive.catalog.write_out()
+            drive.catalog.write_pending_batch()
             drive.disk.engine.forget_unsynced(rng.randrange(3))
             drive.open()
     assert drive.tallies() == drive.held()
@@ -138,7 +138,7 @@ def test_recount_includes_changes_on_both_sides_of_its_cursor() -> None:
     assert drive.tallies() == drive.held() == {
         "one": UsageCounts(8, 440), "two": UsageCounts(), "empty": UsageCounts()
     }  # fmt: skip
-    drive.catalog.write_out()
+    drive.catalog.write_pending_batch()
     drive.open()
     assert drive.tallies() == drive.held()
 
@@ -146,7 +146,7 @@ def test_recount_includes_changes_on_both_sides_of_its_cursor() -> None:
 def test_catalog_without_counters_reports_none_until_recounted() -> None:
     drive = Drive()
     drive.put("one", "a", 5)
-    drive.catalog.write_out()
+    drive.catalog.write_pending_batch()
     drive.disk.engine.write({row_format.ROW_COUNTED: None, row_format.USAGE + b"one": None}, {})
     drive.open()
     assert drive.tallies() == {} and not drive.catalog.tallies.counted_s
@@ -158,15 +158,15 @@ def test_catalog_without_counters_reports_none_until_recounted() -> None:
 def test_corrupt_counters_are_recounted(row: bytes) -> None:
     drive = Drive()
     drive.put("one", "a", 5)
-    drive.catalog.write_out()
+    drive.catalog.write_pending_batch()
     drive.disk.engine.write({row: b"corrupt"}, {})
     drive.open()
     assert drive.tallies() == {}
-    drive.catalog.write_out()
+    drive.catalog.write_pending_batch()
     drive.open()  # the counters stay invalid after a restart
     assert drive.tallies() == {}
     assert drive.recount().done
-    drive.catalog.write_out()
+    drive.catalog.write_pending_batch()
     drive.open()
     assert drive.tallies() == drive.held()
 
@@ -174,7 +174,7 @@ def test_corrupt_counters_are_recounted(row: bytes) -> None:
 def test_repairing_a_corrupt_register_invalidates_the_counters() -> None:
     drive = Drive()
     drive.put("one", "a", 5)
-    drive.catalog.write_out()
+    drive.catalog.write_pending_batch()
     name = rec.catalog_key("one", "a")
     drive.disk.engine.write({row_format.REGISTER + name: b"corrupt"}, {})
     record = drive.record(rec.Kind.OBJECT, 6)

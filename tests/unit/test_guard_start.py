@@ -305,7 +305,7 @@ def test_the_hook_keeps_a_breaker_closed() -> None:
             asked.append(target.name)
             return target.name != "node2:9002"
 
-        guard.ask_before_opening(may_open)
+        guard.set_open_veto(may_open)
         kept = guard.target("peer", "node2:9002", "fast")
         opened = guard.target("peer", "node3:9002", "fast")
         for target in (kept, opened):

@@ -19,7 +19,7 @@ from node import limits
 from node.cli import client
 from node.cli.app import app
 from node.errors import CodedError
-from node.model.lifecycle_rules import rules_of
+from node.model.lifecycle_rules import stored_rules
 from tests.unit import documents
 
 ROOT = {"HOLDFAST_ROOT_USER": "admin", "HOLDFAST_ROOT_PASSWORD": "long-enough"}
@@ -41,7 +41,7 @@ def test_the_documented_limits_are_those_of_the_code() -> None:
 def test_every_digit_of_a_lifecycle_number_is_checked(days: str) -> None:
     rule = f"<Prefix/><Status>Enabled</Status><Expiration><Days>{days}</Days></Expiration>"
     with pytest.raises(CodedError, match="must be a number"):
-        rules_of(f"<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>")
+        stored_rules(f"<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>")
 
 
 @pytest.fixture

@@ -54,7 +54,7 @@ def count_tombstones(disk: Disk) -> int:
             for entry in row_format.decode_register(row, value).entries
         )
         for row, value in disk.engine.scan(
-            row_format.REGISTER, row_format.after(row_format.REGISTER)
+            row_format.REGISTER, row_format.prefix_upper_bound(row_format.REGISTER)
         )
     )
 
@@ -68,7 +68,9 @@ def hints(world: InProcessCluster) -> int:
     return sum(
         1
         for disk in world.all_disks()
-        for _ in disk.engine.scan(row_format.TOMBSTONE, row_format.after(row_format.TOMBSTONE))
+        for _ in disk.engine.scan(
+            row_format.TOMBSTONE, row_format.prefix_upper_bound(row_format.TOMBSTONE)
+        )
     )
 
 

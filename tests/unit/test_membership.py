@@ -82,7 +82,7 @@ def test_overloaded_peer_is_not_declared_offline(seed: int) -> None:
 def test_local_pause_is_not_blamed_on_the_peer() -> None:
     detector, last = beating(10.0)
     back = last + 30.0
-    detector.forgive(30.0, back)
+    detector.discount_stall(30.0, back)
     assert detector.verdict(back) is PeerStatus.UP
     assert detector.verdict(back + 2.6) is PeerStatus.DEAD, "missed heartbeats count again"
 
@@ -108,7 +108,7 @@ def test_new_contact_has_a_grace_period() -> None:
     fresh = FailureDetector(RULES, 100.0)
     assert fresh.beat(100.2, 0.0, 3600.0) is PeerStatus.UP
     thawed, now = beating(10.0)
-    thawed.forgive(60.0, now + 60.0)
+    thawed.discount_stall(60.0, now + 60.0)
     thawed.beat(now + 60.1, 0.0, 60.0)
     assert thawed.verdict(now + 60.1) is PeerStatus.UP
 
@@ -178,7 +178,7 @@ class Links:
     def kick(self, peer: str) -> None:
         self.kicks += 1
 
-    def on_life(self, on_traffic: Callable[[str], None]) -> None:
+    def on_peer_activity(self, on_traffic: Callable[[str], None]) -> None:
         self.on_traffic = on_traffic
 
 
@@ -432,7 +432,7 @@ def test_errors_open_breakers_only_as_far_as_a_quorum_can_spare() -> None:
     talk(clock, 2.0, *nodes)
     a = nodes[0]
     guard = Guard(clock, NoJitterRng())
-    guard.ask_before_opening(lambda target: a.membership.may_open(target, guard))
+    guard.set_open_veto(lambda target: a.membership.may_open(target, guard))
     targets = [guard.target("peer", name, "fast") for name in NAMES[1:]]
     for target in targets:
         for _ in range(5):

@@ -61,7 +61,9 @@ def largest() -> Record:
 def test_record_fits_into_a_scan_page() -> None:
     data = records.encode(largest())
     assert len(data) < SCAN_PAGE_BYTES
-    assert records.decode(data).size == records.counted_of(data)[1] == MAX_OBJECT_BYTES
+    assert (
+        records.decode(data).size == records.encoded_usage_contribution(data)[1] == MAX_OBJECT_BYTES
+    )
 
 
 def test_last_bytes_are_in_the_last_part() -> None:

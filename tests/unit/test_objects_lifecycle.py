@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from node.errors import NoSuchKey, Undecided
-from node.model.lifecycle_rules import due_ns, rules_of
+from node.model.lifecycle_rules import due_ns, stored_rules
 from node.model.objects import NewObject, Subresource
 from node.model.protection import OBJECT_LOCK
 from node.shards.bodies import BytesBody
@@ -203,8 +203,8 @@ def test_expiration_pauses_while_drives_are_offline_and_resumes(
 
 def test_disabled_rules_are_ignored() -> None:
     on = rule("<Expiration><Days>1</Days></Expiration>")
-    assert len(rules_of(on)) == 1
-    assert rules_of(on.replace("Enabled", "Disabled")) == ()
+    assert len(stored_rules(on)) == 1
+    assert stored_rules(on.replace("Enabled", "Disabled")) == ()
 
 
 def test_failing_abort_blocks_no_other_expiration(

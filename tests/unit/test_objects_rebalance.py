@@ -64,7 +64,7 @@ def live_keys(world: InProcessCluster, pool: int) -> set[str]:
         for slot in erasure_set.slots:
             engine = world.disk_of(slot.drive_id).engine
             for row, value in engine.scan(
-                row_format.REGISTER, row_format.after(row_format.REGISTER)
+                row_format.REGISTER, row_format.prefix_upper_bound(row_format.REGISTER)
             ):
                 entries = row_format.decode_register(row, value).entries
                 bucket, key = records.split_catalog_key(row[1:])

@@ -40,7 +40,9 @@ def is_rebuilding(world: InProcessCluster) -> bool:
 
 
 def registers(disk: Disk) -> dict[bytes, bytes]:
-    found = disk.engine.scan(row_format.REGISTER, row_format.after(row_format.REGISTER))
+    found = disk.engine.scan(
+        row_format.REGISTER, row_format.prefix_upper_bound(row_format.REGISTER)
+    )
     return {row[1:]: row_format.decode_register(row, value).highest for row, value in found}
 
 

@@ -52,7 +52,7 @@ class Downloads:
             moved = 0
             try:
                 await self.admission.move(
-                    client, TrafficClass.DOWNLOAD, opened.least_bytes, len(DATA)
+                    client, TrafficClass.DOWNLOAD, opened.min_memory_bytes, len(DATA)
                 )
                 async for chunk in opened.chunks(client):
                     assert DATA[moved : moved + len(chunk)] == chunk
@@ -199,7 +199,7 @@ def test_slow_download_keeps_its_version(change: str) -> None:
             await asyncio.sleep(SHARD_KEEP_INTERVAL_S)
             if active_reads.is_due():
                 await world.spawn(
-                    node.process, active_reads.renew_keeps(world.clock.monotonic() + 5.0)
+                    node.process, active_reads.renew_holds(world.clock.monotonic() + 5.0)
                 )
         await slow
         assert not active_reads.is_due()

@@ -57,12 +57,12 @@ async def test_a_pool_joins_and_gets_its_share_when_it_serves(world: PoolCluster
 async def test_rebalance_ends_once_and_only_for_its_revision(world: PoolCluster) -> None:
     await world.node(1).pools.add(None, deadline=SOON)
     with pytest.raises(ClientError, match="not at 1"):
-        await world.node(1).forming.end_of_move(1)
+        await world.node(1).forming.finish_relocation(1)
     await world.until("moving")
     with pytest.raises(ClientError, match="at revision 1"):
-        await world.node(1).forming.end_of_move(0)
+        await world.node(1).forming.finish_relocation(0)
     for number in (1, 1, 7):  # repeated, and on another node, with the same result
-        await world.node(number).forming.end_of_move(1)
+        await world.node(number).forming.finish_relocation(1)
     assert world.node(1).cluster.matrix == world.node(7).cluster.matrix
     await world.until("")
     topology = world.node(4).topology
@@ -79,7 +79,7 @@ async def test_one_change_at_a_time(world: PoolCluster) -> None:
 async def _with_two_pools(world: PoolCluster) -> None:
     await world.node(1).pools.add(None, deadline=SOON)
     await world.until("moving")
-    await world.node(1).forming.end_of_move(1)
+    await world.node(1).forming.finish_relocation(1)
     await world.until("")
 
 
@@ -91,7 +91,7 @@ async def test_drained_pool_is_removed_and_set_numbers_stay(world: PoolCluster) 
     await world.until("moving")
     with pytest.raises(ClientError, match="one change"):
         await world.node(5).pools.remove(0, deadline=SOON)
-    await world.node(6).forming.end_of_move(3)
+    await world.node(6).forming.finish_relocation(3)
     await world.until("")
     with pytest.raises(ClientError, match="only pool"):
         await world.node(5).pools.drain(1, force=False, deadline=SOON)
@@ -225,10 +225,10 @@ async def test_pool_status(world: PoolCluster) -> None:
     assert states() == [(1, "active", 1), (2, "joining", 0)]
     await world.until("moving")
     assert states() == [(1, "active", 0.5), (2, "joining", 0.5)]
-    await node.forming.end_of_move(1)
+    await node.forming.finish_relocation(1)
     await node.pools.drain(0, force=False, deadline=SOON)
     assert states() == [(1, "draining", 0), (2, "active", 1)]
-    await node.forming.end_of_move(3)
+    await node.forming.finish_relocation(3)
     assert states() == [(1, "empty", 0), (2, "active", 1)]
 
 

@@ -11,7 +11,7 @@ import pytest
 from node import limits
 from node.errors import Shed
 from node.guard.bulkhead import Bulkhead
-from node.guard.memory_budget import divide
+from node.guard.memory_budget import split_memory_limit
 from node.guard.policy import S3_LANES
 from node.observe.metrics.requests import S3_CLASSES
 from node.s3.admission import Admission, Permit, TrafficClass, classify
@@ -19,7 +19,7 @@ from node.s3.operations.table import OPERATIONS
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 MIB = limits.MIB
-REQUEST_BYTES = divide(limits.GIB).request_bytes
+REQUEST_BYTES = split_memory_limit(limits.GIB).request_bytes
 ROW_BYTES = 12 * MIB  # of a download
 
 
@@ -169,7 +169,7 @@ def test_memory_limits_concurrency() -> None:
 
 def test_one_request_always_fits() -> None:
     async def scenario() -> None:
-        port = Port(divide(limits.MIN_MEMORY_BYTES).request_bytes)
+        port = Port(split_memory_limit(limits.MIN_MEMORY_BYTES).request_bytes)
         for traffic in TrafficClass:
             assert await port.request(traffic, cost=1 << 30) == 0.0
         await port.end()

@@ -65,7 +65,7 @@ def test_partition_resolves_to_its_disk(tmp_path: Path) -> None:
 
 def test_smart_warning_is_reported_and_can_be_cleared() -> None:
     group = ConditionGroup()
-    group.set_out("d", False)
+    group.set_out_of_service("d", False)
     group.set_warned("d", True)
     assert group.notices() == ["d is likely to fail soon: SMART predicts a failure"]
     assert group.member("d").score == 0.0

@@ -193,17 +193,17 @@ async def test_harmful_format_writes_from_a_peer_are_refused() -> None:
     assert cluster is not None
     before = dict(mesh.world.content)
     with pytest.raises(DriveFailed, match="belongs to cluster"):
-        await _write(mesh, 0, alien.seen_from("node2:9002", 0))
+        await _write(mesh, 0, alien.for_drive("node2:9002", 0))
     with pytest.raises(DriveFailed, match="for drive 2 of node2"):
-        await _write(mesh, 0, cluster.seen_from("node2:9002", 1))
+        await _write(mesh, 0, cluster.for_drive("node2:9002", 1))
     replaced = cluster.with_drive("node2:9002", 0, "ab" * 16)
     with pytest.raises(DriveFailed, match="different id"):
-        await _write(mesh, 0, replaced.seen_from("node2:9002", 0))
+        await _write(mesh, 0, replaced.for_drive("node2:9002", 0))
     assert mesh.world.content == before
     mesh.world.content["node2:9002", 0] = b""
     await mesh.bootstraps["node2:9002"].review()
     with pytest.raises(DriveFailed, match="already formed"):
-        await _write(mesh, 0, cluster.seen_from("node2:9002", 0))
+        await _write(mesh, 0, cluster.for_drive("node2:9002", 0))
     assert mesh.world.content["node2:9002", 0] == b""
 
 

@@ -19,7 +19,7 @@ from node.app.workers.shared_epoch_cache import SharedEpochCache
 from node.config import resources, workers
 from node.config.settings import load
 from node.errors import NoSuchBucket, TargetFailed
-from node.guard.memory_budget import divide
+from node.guard.memory_budget import split_memory_limit
 from node.http.asgi import Message, Receive, Scope, Send
 from node.limits import MIB, MIN_MEMORY_BYTES, WORKER_BYTES
 from node.observe.metrics import Metrics
@@ -248,7 +248,7 @@ def test_cgroup_limits_are_detected(monkeypatch, tmp_path, groups, files) -> Non
 def test_the_memory_of_a_node_is_divided_among_its_workers(count: int) -> None:
     limit = MIN_MEMORY_BYTES + count * 128 * MIB
     assert workers.memory_problem(count, limit) == "" != workers.memory_problem(count + 1, limit)
-    plan = divide(limit, count)
+    plan = split_memory_limit(limit, count)
     whole = (count + 1) * plan.arena_bytes + count * (plan.request_bytes + WORKER_BYTES)
     assert whole <= limit - 144 * MIB
     assert plan.request_bytes >= 32 * MIB and plan.arena_bytes >= 48 * MIB

@@ -83,7 +83,7 @@ def build_rebalancer(
         throttle,
         get_logger("holdfast.rebalance"),
         expected_keys,
-        lambda revision: node.bootstrap.end_of_move(revision),
+        lambda revision: node.bootstrap.finish_relocation(revision),
         lambda: node.bootstrap.is_stored,
     )
 

@@ -14,8 +14,8 @@ from node.app.workers import messages
 from node.app.workers.channel import MessageChannel, Response, SocketChannel
 from node.app.workers.fork_server import ForkServer
 from node.errors import CannotListen
-from node.http.server import listening
-from node.runtime.arena import new_memory
+from node.http.server import listening_socket
+from node.runtime.arena import create_shared_memory
 from node.runtime.drive_client import DriveProcess
 
 Handlers = Mapping[int, Callable[[bytes], Response]]
@@ -65,7 +65,7 @@ class WorkerProcess:
         self.is_closed = False
         self.drive_socket, self.theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.drive_socket.setblocking(False)
-        self.arena = new_memory(start.arena_bytes)
+        self.arena = create_shared_memory(start.arena_bytes)
 
     @property
     def line(self) -> MessageChannel:
@@ -112,14 +112,18 @@ class SystemEnvironment:
 
     async def listen(self, host: str, port: int, count: int) -> None:
         self._address = host, port
-        (await listening(host, port)).close()  # detects a conflict that a shared socket would hide
+        (
+            await listening_socket(host, port)
+        ).close()  # detects a conflict that a shared socket would hide
         for index in range(1, count + 1):
-            self._listeners[index] = await listening(host, port, shared=True)
+            self._listeners[index] = await listening_socket(host, port, shared=True)
 
     async def suspend_listener(self, index: int) -> None:
         self._listeners[index].close()
         with contextlib.suppress(CannotListen):  # retried at the next restart
-            self._listeners[index] = await listening(*self._address, shared=True, backlog=None)
+            self._listeners[index] = await listening_socket(
+                *self._address, shared=True, backlog=None
+            )
 
     def close(self) -> None:
         for listener in self._listeners.values():

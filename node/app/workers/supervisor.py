@@ -233,7 +233,7 @@ class Supervisor:
             owner = entry.owner
             if owner.node == engine.topology.me and owner_process(owner.attempt) == number:
                 held.setdefault(owner, []).append(entry.resource)
-        members = [SetMember(node, (), ()) for node in engine.cluster.not_dead()]
+        members = [SetMember(node, (), ()) for node in engine.cluster.not_offline()]
         for owner, resources in held.items():
             release = encode_lock(Release(tuple(sorted(resources)), owner))
             message = messages.CommitNotification(release=release)
@@ -247,7 +247,7 @@ class Supervisor:
 
     def on_format(self, cluster: Format, drives: Sequence[DriveProbe]) -> None:
         """Sends a new or changed cluster format to the workers."""
-        left_out = tuple(each.drive for each in drives if each.is_another)
+        left_out = tuple(each.drive for each in drives if each.is_wrong_drive)
         self._format = ipc.encode(ipc.FormatUpdate(encode_format(cluster), left_out))
         for line in self._channels():
             line.notify(MessageType.FORMAT, self._format)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from node.buckets.registry import BucketRegistry, renewed
+from node.buckets.registry import BucketRegistry, retry_if_bucket_stale
 from node.errors import HoldfastError, PreconditionFailed
 from node.model.buckets import NO_SETTINGS, BucketInfo
 from node.model.conditions import check_write, write_condition
@@ -197,7 +197,7 @@ class Deletes:
                 placed.bucket, placed.key, record, bypass=bypass, deadline=deadline
             )
 
-        gone = await renewed(
+        gone = await retry_if_bucket_stale(
             self.buckets,
             info,
             lambda known: self.versions.delete(placed, known, version, check, deadline=deadline),

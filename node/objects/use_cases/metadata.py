@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
 
-from node.buckets.registry import BucketRegistry, write_renewed
+from node.buckets.registry import BucketRegistry, write_with_bucket_retry
 from node.errors import LockContended
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
 from node.model.cold_storage import with_original_parts
-from node.model.conditions import ConcurrentWrite, unchanged
+from node.model.conditions import ConcurrentWrite, if_unchanged
 from node.model.objects import Subresource
 from node.model.protection import Protection
 from node.model.replication_changes import differences, mark_changed
@@ -124,7 +124,7 @@ class MetadataUpdates:
             info = await self.buckets.get(name[0], deadline=deadline)
 
         async def commit(shards: Shards | None) -> Record:
-            written = await write_renewed(
+            written = await write_with_bucket_retry(
                 self.writer,
                 self.buckets,
                 view,
@@ -133,7 +133,7 @@ class MetadataUpdates:
                 lambda epoch, base: records.replace(revised, epoch=epoch, base=base),
                 shards=shards,
                 staged=staged,
-                condition=unchanged(read),
+                condition=if_unchanged(read),
                 deadline=deadline,
             )
             assert written is not None

@@ -11,7 +11,7 @@ from node.errors import CodedError, PreconditionFailed
 from node.model.conditions import check_source, write_condition
 from node.model.listings import CompletedPart, PartInfo, UploadInfo
 from node.model.objects import NO_CONDITIONS, Body, ByteRange, Conditions, NewObject
-from node.model.versions import VERSIONING, shown_id
+from node.model.versions import VERSIONING, client_visible_id
 from node.objects.commits import ObjectCommitter
 from node.objects.multipart import Multipart
 from node.objects.reader import Reader, resolve_range
@@ -95,7 +95,7 @@ class Uploads:
             )
         finally:
             await reading.close()
-        return replace(part, source_version=shown_id(source) if source.version_id else "")
+        return replace(part, source_version=client_visible_id(source) if source.version_id else "")
 
     async def complete_upload(
         self,

@@ -9,7 +9,7 @@ from node.errors import Unavailable
 from node.model.notifications import Event
 from node.model.replication import LATE, State, states
 from node.model.replication_changes import changes_of
-from node.model.versions import age_of, public_id
+from node.model.versions import oldest_first_key, public_id
 from node.protocol.record import Record
 from node.quorum.erasure_sets import Cluster
 
@@ -27,7 +27,7 @@ class ReplicationQueue:
         if State.PENDING not in states(record).values():
             return
         now_s, count = self.cluster.clock.now(), changes_of(record).count
-        order = age_of(record) + (f"+{count:08}" if count else "")
+        order = oldest_first_key(record) + (f"+{count:08}" if count else "")
         version = public_id(record) + (LATE if late else "")
         await self.replication.add(
             tuple(

@@ -20,7 +20,7 @@ from node.errors import (
 from node.limits import MAX_PUT_BYTES
 from node.model.buckets import BucketInfo
 from node.model.checksums import ALGORITHMS, DEFAULT
-from node.model.cold_storage import own_headers
+from node.model.cold_storage import headers_without_storage_state
 from node.model.conditions import check_source, write_condition
 from node.model.encryption import DEFAULT_ENCRYPTION, SEALS, Encryption
 from node.model.objects import NO_CONDITIONS, Body, Conditions, NewObject
@@ -88,7 +88,7 @@ class Writes:
             source_bucket, source_key, source_version, inline=True, deadline=deadline
         )
         assert found.record is not None
-        source = records.replace(found.record, headers=own_headers(found.record))
+        source = records.replace(found.record, headers=headers_without_storage_state(found.record))
         check_source(source, source_conditions)
         if describe is None:
             new = NewObject(headers=source.headers, metadata=source.metadata, tags=source.tags)

@@ -72,7 +72,7 @@ class DriveMetrics:
     def drive_state(self, drive: str, state: int) -> None:
         self._states.cell(drive).value = float(state)
         self._integrity.corrupt_blocks.cell(drive)
-        self._condition.set_out(drive, state != 0)
+        self._condition.set_out_of_service(drive, state != 0)
 
     def drive_operation(self, drive: str, operation: str, seconds: float) -> None:
         cell = self._cells.get((drive, operation))

@@ -91,7 +91,7 @@ class GuardMetrics:
             lost.value += 1.0
             self._cascades.note(FailureEvent.PEER_UNREACHABLE)
         is_up.value = float(up)
-        self._peers.set_out(peer, not up)
+        self._peers.set_out_of_service(peer, not up)
         self._suspicion.cell(peer).value = suspicion
         self._incarnation.cell(peer).value = float(incarnation)
 

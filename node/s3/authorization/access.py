@@ -23,7 +23,7 @@ from iam.model import canonical_id, owner_shown
 from iam.patterns import OBJECT_TAGS, ObjectTagsNeeded
 from iam.public import is_public
 from node import limits
-from node.buckets.encryption import default_of
+from node.buckets.encryption import default_encryption
 from node.errors import CodedError, IsDeleteMarker, NoSuchKey, NoSuchVersion, Unavailable
 from node.identity.callers import Caller
 from node.identity.service import Identity
@@ -140,7 +140,7 @@ class Access:
             policy_is_public=public,
             cors_rules=_cors_rules(info.settings.get(CORS)),
             blocked=blocked_flags(info.settings.get(PUBLIC_ACCESS_BLOCK, "")),
-            requester_pays=requester_pays.is_on(info.settings),
+            requester_pays=requester_pays.is_enabled(info.settings),
         )
 
     async def cors_headers(self, request: Request) -> list[tuple[bytes, bytes]]:
@@ -176,7 +176,7 @@ class Access:
             and self._is_other_account(caller, rules.owner)
         )
         if charged:
-            requester_pays.check_agreed(request)
+            requester_pays.require_payer_header(request)
         if await self._allows(request, rules, action, target):
             if action in POLICY_ACTIONS and self._is_other_account(caller, rules.owner):
                 # Another account that could change the policy would effectively own the bucket.
@@ -213,7 +213,7 @@ class Access:
         rules = await self.rules_of(info, deadline=request.deadline)
         return await self._allows(request, rules, "s3:ListBucket", TargetResource(info.name))
 
-    async def may_see(self, request: Request, info: BucketInfo) -> bool:
+    async def is_bucket_visible(self, request: Request, info: BucketInfo) -> bool:
         """Returns whether MinIO shows the bucket to a caller who may not list all buckets."""
         rules = await self.rules_of(info, deadline=request.deadline)
         for action in ("s3:ListBucket", "s3:GetBucketLocation"):
@@ -276,7 +276,7 @@ class Access:
         if target.key is not None:
             context[OBJECT_TAGS] = ""
         if action == "s3:PutObjectRetention" and _writes_data(request):
-            default = default_of(await request.info())
+            default = default_encryption(await request.info())
             context[DEFAULT_ENCRYPTION] = () if default is None else default.method
 
         def decide() -> Decision:
@@ -350,7 +350,7 @@ def _writes_data(request: Request) -> bool:
 def _cors_rules(text: str | None) -> tuple[cors.Rule, ...]:
     if text is None:
         return ()
-    return cors.rules_of(xml_bodies.parse(text.encode(), "CORSConfiguration"))
+    return cors.parse_cors_rules(xml_bodies.parse(text.encode(), "CORSConfiguration"))
 
 
 def ownership_of(settings: Mapping[str, str]) -> str:

@@ -29,7 +29,7 @@ WITHOUT_CHARGED_HEADER = frozenset(
 _CHARGED = (b"x-amz-request-charged", b"requester")
 
 
-def is_on(settings: Mapping[str, str]) -> bool:
+def is_enabled(settings: Mapping[str, str]) -> bool:
     return f">{REQUESTER}<" in settings.get(SETTING, "")
 
 
@@ -39,7 +39,7 @@ def is_chargeable(request: Request, key: str | None) -> bool:
     return key is not None or request.operation.name in LISTINGS
 
 
-def check_agreed(request: Request) -> None:
+def require_payer_header(request: Request) -> None:
     """Raises AuthError unless the caller is authenticated and has agreed to pay."""
     assert request.caller is not None
     if request.caller.anonymous or request.headers.get("x-amz-request-payer") != "requester":

@@ -69,7 +69,10 @@ async def _visible_buckets(request: Request) -> list[BucketInfo]:
         if not request.services.identity.has_minio_policy(request.caller):
             raise
         refusal = error
-    mine, buckets = seen_by(request), await request.store.list_buckets(deadline=request.deadline)
+    mine, buckets = (
+        owner_visibility_filter(request),
+        await request.store.list_buckets(deadline=request.deadline),
+    )
     found = [bucket for bucket in buckets if mine(bucket.owner)]
     if refusal is None:
         return found
@@ -78,14 +81,14 @@ async def _visible_buckets(request: Request) -> list[BucketInfo]:
     visible = []
     for bucket in found:
         await asyncio.sleep(0)  # there may be thousands, and a decision does not yield
-        if await request.services.access.may_see(request, bucket):
+        if await request.services.access.is_bucket_visible(request, bucket):
             visible.append(bucket)
     if not visible:
         raise refusal
     return visible
 
 
-def seen_by(request: Request) -> Callable[[str], bool]:
+def owner_visibility_filter(request: Request) -> Callable[[str], bool]:
     """Returns a test for whether a bucket owner belongs to the caller's account. Root sees all accounts."""
     caller, account_of = request.caller, request.services.identity.account_of
     assert caller is not None

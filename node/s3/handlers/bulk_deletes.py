@@ -7,7 +7,7 @@ from node.errors import ClientError, HoldfastError, NoSuchKey, PreconditionFaile
 from node.model import names
 from node.model.notifications import removal_event
 from node.model.objects import Conditions, DeleteResult, Deletion
-from node.model.versions import shown_id
+from node.model.versions import client_visible_id
 from node.protocol.record import Kind, Record
 from node.s3 import errors
 from node.s3.handlers import object_lock
@@ -72,5 +72,7 @@ def _result_element(
     if quiet:
         return EMPTY
     if outcome is not None and outcome.kind == Kind.MARKER:
-        name = join(name, fields(DeleteMarker=True, DeleteMarkerVersionId=shown_id(outcome)))
+        name = join(
+            name, fields(DeleteMarker=True, DeleteMarkerVersionId=client_visible_id(outcome))
+        )
     return element("Deleted", name)

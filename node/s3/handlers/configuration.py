@@ -204,7 +204,7 @@ CORS = Configuration(
     setting=access.CORS,
     root="CORSConfiguration",
     grammar=cors.GRAMMAR,
-    check=cors.rules_of,
+    check=cors.parse_cors_rules,
     missing=("NoSuchCORSConfiguration", "The CORS configuration does not exist"),
 )
 

@@ -8,16 +8,16 @@ from node import limits
 from node.errors import CodedError, IsDeleteMarker, NoSuchKey, NoSuchVersion
 from node.model import names
 from node.model.objects import NewObject
-from node.model.versions import shown_id
+from node.model.versions import client_visible_id
 from node.protocol.record import Record
 from node.s3.handlers.objects import new_object
 from node.s3.handlers.status_headers import status_headers
 from node.s3.handlers.steps.events import announce
-from node.s3.handlers.steps.object_records import reveal_missing
+from node.s3.handlers.steps.object_records import authorize_not_found
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.codec import Headers
-from node.s3.replies import checksum_elements, own_headers, requested_version
+from node.s3.replies import checksum_elements, requested_version, version_and_encryption_headers
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import fields
 
@@ -88,7 +88,7 @@ async def copy_object(request: Request) -> Reply:
     async def describe(source: Record) -> NewObject:
         """Returns the copy's attributes: those that the request replaces, and the source's otherwise."""
         nonlocal version
-        version = shown_id(source) if source.version_id else version
+        version = client_visible_id(source) if source.version_id else version
         new = given
         if not replace_metadata:
             redirect = given.headers.get(wire.REDIRECT_LOCATION)  # never taken from the source
@@ -111,7 +111,7 @@ async def copy_object(request: Request) -> Reply:
             request.bucket,
             request.key,
             describe,
-            encryption=encryption.wanted(request.headers),
+            encryption=encryption.requested_encryption(request.headers),
             source_version=asked_version,
             source_customer_key=encryption.source_customer_key(request.headers),
             source_conditions=wire.conditions(request.headers, _SOURCE),
@@ -119,14 +119,14 @@ async def copy_object(request: Request) -> Reply:
             deadline=request.deadline,
         )
     except (NoSuchKey, NoSuchVersion):
-        await reveal_missing(request, bucket, key)
+        await authorize_not_found(request, bucket, key)
         raise
     except IsDeleteMarker as error:
         raise _no_source() from error
     await announce(request, "ObjectCreated:Copy", record)
     content = fields(LastModified=codec.iso_date(record.mtime_ns), ETag=f'"{record.etag}"')
     reply = xml_reply("CopyObjectResult", content, checksum_elements(record.checksums))
-    reply.headers += [*own_headers(record), *_source_header(version)]
+    reply.headers += [*version_and_encryption_headers(record), *_source_header(version)]
     reply.headers += await status_headers(request, record)
     return reply
 
@@ -153,7 +153,7 @@ async def copy_part(request: Request) -> Reply:
             deadline=request.deadline,
         )
     except (NoSuchKey, NoSuchVersion):
-        await reveal_missing(request, bucket, key)
+        await authorize_not_found(request, bucket, key)
         raise
     except IsDeleteMarker as error:
         raise _no_source() from error

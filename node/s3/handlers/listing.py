@@ -11,7 +11,7 @@ from node import limits
 from node.errors import CodedError
 from node.model.cold_storage import storage_class
 from node.model.listings import ListedObject, ListedVersion, Listing
-from node.model.versions import shown_id
+from node.model.versions import client_visible_id
 from node.s3.messages import codec
 from node.s3.replies import checksum_kinds, owner_element, requested_version
 from node.s3.types import Reply, Request, xml_reply
@@ -169,7 +169,7 @@ def _versions(listed: tuple[ListedVersion, ...], params: ListQuery, bucket_owner
     def identity(entries: list[ListedVersion]) -> tuple[list[str], ...]:
         return (
             [*map(params.encode, [one.key for one in entries])],
-            [shown_id(one.record) for one in entries],
+            [client_visible_id(one.record) for one in entries],
             ["true" if one.is_latest else "false" for one in entries],
             [codec.iso_date(one.record.mtime_ns) for one in entries],
         )

@@ -20,8 +20,8 @@ from node.s3.replies import (
     checksum_elements,
     checksum_headers,
     etag_header,
-    own_headers,
     owner_element,
+    version_and_encryption_headers,
 )
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import EMPTY, Xml, fields, join, rows
@@ -96,7 +96,10 @@ async def complete(request: Request) -> Reply:
         fields(ETag=f'"{record.etag}"'),
         checksum_elements(record.checksums),
     )
-    reply.headers += [*own_headers(record), *await status_headers(request, record)]
+    reply.headers += [
+        *version_and_encryption_headers(record),
+        *await status_headers(request, record),
+    ]
     return reply
 
 

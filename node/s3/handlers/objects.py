@@ -10,12 +10,12 @@ from node.errors import (
 )
 from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, NewObject
 from node.model.replication import REPLICA_HEADER
-from node.model.versions import shown_id
+from node.model.versions import client_visible_id
 from node.protocol.record import Kind, Record
 from node.s3.handlers import acl, object_lock
 from node.s3.handlers.status_headers import status_headers
 from node.s3.handlers.steps.events import announce, announce_removal
-from node.s3.handlers.steps.incoming_replicas import of_replica
+from node.s3.handlers.steps.incoming_replicas import accept_replica
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body
@@ -26,8 +26,8 @@ from node.s3.replies import (
     checksum_type,
     etag_header,
     object_headers,
-    own_headers,
     requested_version,
+    version_and_encryption_headers,
 )
 from node.s3.types import Reply, Request
 
@@ -47,14 +47,14 @@ async def new_object(request: Request) -> NewObject:
     owner, system = await acl.of_new_object(request)
     system |= protection
     if REPLICA_HEADER in headers:
-        system |= await of_replica(request, "s3:ReplicateObject")
+        system |= await accept_replica(request, "s3:ReplicateObject")
     return NewObject(
         headers=wire.stored_headers(headers),
         metadata=wire.metadata(headers),
         tags=tags,
         owner=owner,
         system=system,
-        encryption=encryption.wanted(headers),
+        encryption=encryption.requested_encryption(headers),
     )
 
 
@@ -98,14 +98,17 @@ async def put(request: Request) -> Reply:
         or record.system
     ):
         await announce(request, "ObjectCreated:Put", record)
-        reply.headers += [*own_headers(record), *await status_headers(request, record)]
+        reply.headers += [
+            *version_and_encryption_headers(record),
+            *await status_headers(request, record),
+        ]
     return reply
 
 
 async def get(request: Request) -> Reply:
     version, byte_range, part_number, conditions, customer_key = "", None, None, NO_CONDITIONS, b""
     if not are_routine(request.headers):
-        encryption.refuse_choice(request.headers)
+        encryption.reject_encryption_header(request.headers)
         conditions = wire.conditions(request.headers)
         customer_key = encryption.customer_key(request.headers)
     if "versionId" in request.query:
@@ -190,7 +193,7 @@ def _part_headers(
 
 
 async def head(request: Request) -> Reply:
-    encryption.refuse_choice(request.headers)
+    encryption.reject_encryption_header(request.headers)
     version = requested_version(request.query.get("versionId"))
     byte_range, part_number = _range_and_part(request)
     record = await request.store.head(
@@ -239,7 +242,7 @@ async def delete(request: Request) -> Reply:
         version=version,
         conditions=Conditions(if_match=found.if_match),
         bypass_governance=await object_lock.bypasses_governance(request, request.key),
-        system=await of_replica(request, "s3:ReplicateDelete"),
+        system=await accept_replica(request, "s3:ReplicateDelete"),
         deadline=request.deadline,
     )
     await announce_removal(request, gone, version)
@@ -247,7 +250,7 @@ async def delete(request: Request) -> Reply:
     if gone is not None and gone.kind == Kind.MARKER:
         headers.append((b"x-amz-delete-marker", b"true"))
     if gone is not None and gone.kind != Kind.TOMBSTONE:
-        headers.append((b"x-amz-version-id", shown_id(gone).encode()))
+        headers.append((b"x-amz-version-id", client_visible_id(gone).encode()))
     elif version:
         headers.append((b"x-amz-version-id", version.encode()))
     return Reply(status=204, headers=headers)

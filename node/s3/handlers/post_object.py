@@ -30,7 +30,7 @@ from node.s3.messages import headers as wire
 from node.s3.messages.body import RequestBody, check_claims, open_body
 from node.s3.messages.codec import text_header
 from node.s3.messages.forms import Form
-from node.s3.replies import checksum_headers, etag_header, own_headers
+from node.s3.replies import checksum_headers, etag_header, version_and_encryption_headers
 from node.s3.types import Reply, Request
 from node.shards.bodies import BytesBody
 from node.xml_writer import element
@@ -226,7 +226,7 @@ def _reply(request: Request, fields: dict[str, str], record: Record) -> Reply:
     )
     headers = [
         etag_header(record.etag),
-        *own_headers(record),
+        *version_and_encryption_headers(record),
         *checksum_headers(record.checksums),
     ]
     target = fields.get("success_action_redirect") or fields.get("redirect", "")

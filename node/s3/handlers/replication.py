@@ -29,7 +29,7 @@ async def put(request: Request) -> Reply:
                 f"There is no replication target {target} in HOLDFAST_REPLICATION_TARGETS: write the "
                 "destination as arn:aws:s3:TARGET::BUCKET",
             )
-    role = await _passed(request, grammar.text(document, "Role"))
+    role = await _authorize_pass_role(request, grammar.text(document, "Role"))
     setting = {ROLE: role_setting(grammar.text_of(document), role)}
     reply = await replace(REPLICATION, derived=lambda _: setting).put(request)
     if any(rule.existing for rule in rules):
@@ -37,7 +37,7 @@ async def put(request: Request) -> Reply:
     return reply
 
 
-async def _passed(request: Request, arn: str) -> str:
+async def _authorize_pass_role(request: Request, arn: str) -> str:
     """Checks iam:PassRole and returns the role's id.
 
     Returns "" if the role does not exist. Everything is then replicated, so the caller must be allowed to create

@@ -38,7 +38,7 @@ async def headers_for(
     check_customer_key(source, b"")
     path = codec.percent_encode(f"/{request.bucket}/{request.key}")
     headers = {
-        **cold_storage.own_headers(source),
+        **cold_storage.headers_without_storage_state(source),
         **{f"x-amz-meta-{name}": value for name, value in _metadata(source, edit).items()},
         **_encryption(source),
         **await _protection(request, source),

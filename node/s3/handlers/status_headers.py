@@ -9,7 +9,7 @@ from urllib.parse import quote
 from iam.errors import AuthError
 from node.errors import ClientError, Unavailable
 from node.model.buckets import BucketInfo
-from node.model.lifecycle_rules import LIFECYCLE, expiry, rules_of
+from node.model.lifecycle_rules import LIFECYCLE, expiry, stored_rules
 from node.model.protection import OBJECT_LOCK
 from node.model.versions import VERSIONING
 from node.protocol.record import Record
@@ -47,7 +47,7 @@ async def status_headers(request: Request, record: Record, *, read: bool = False
 
 def _expiration(request: Request, info: BucketInfo, record: Record) -> Headers:
     day_ns = int(request.services.lifecycle_day_s * 1e9)
-    rules = rules_of(info.settings[LIFECYCLE])
+    rules = stored_rules(info.settings[LIFECYCLE])
     end = expiry(rules, request.key, record.size, record.tags, record.mtime_ns, day_ns)
     if end is None:
         return []

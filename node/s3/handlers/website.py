@@ -25,7 +25,7 @@ CONFIGURATION = Configuration(
     setting=website.WEBSITE,
     root="WebsiteConfiguration",
     grammar=website.GRAMMAR,
-    check=website.checked,
+    check=website.validate_website,
     missing=(
         "NoSuchWebsiteConfiguration",
         "The specified bucket does not have a website configuration",
@@ -78,9 +78,9 @@ async def _document(request: Request, site: WebsiteConfig) -> Reply:
         return await _object(request, key + site.index if folder else key)
     except (AuthError, ClientError) as error:
         missing = errors.translate(error).status in (403, 404)
-        if folder or not missing or not await _is_there(request, f"{key}/{site.index}"):
+        if folder or not missing or not await _is_readable(request, f"{key}/{site.index}"):
             raise
-    return _to(website.path_of(f"{key}/"), 302)
+    return _redirect_reply(website.path_of(f"{key}/"), 302)
 
 
 async def _object(request: Request, key: str) -> Reply:
@@ -97,7 +97,7 @@ async def _object(request: Request, key: str) -> Reply:
     return Reply(status=301, headers=[(b"Location", location)])
 
 
-async def _is_there(request: Request, key: str) -> bool:
+async def _is_readable(request: Request, key: str) -> bool:
     """Returns whether the object exists and the caller may read it."""
     try:
         check_key(key)
@@ -140,8 +140,8 @@ def _error_page(request: Request, fault: ErrorResponse) -> Reply:
 
 
 def _moved(request: Request, redirect: website.Redirect, key: str, matched: str = "") -> Reply:
-    return _to(redirect.location(key, matched, request.host), redirect.status)
+    return _redirect_reply(redirect.location(key, matched, request.host), redirect.status)
 
 
-def _to(location: str, status: int) -> Reply:
+def _redirect_reply(location: str, status: int) -> Reply:
     return Reply(status=status, headers=[(b"Location", location.encode("latin-1", "replace"))])

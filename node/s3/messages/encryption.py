@@ -17,7 +17,7 @@ _CUSTOMER = f"{_SSE}-customer-"
 _COPY_SOURCE = "x-amz-copy-source-server-side-encryption-customer-"
 
 
-def wanted(headers: Mapping[str, str]) -> Encryption | None:
+def requested_encryption(headers: Mapping[str, str]) -> Encryption | None:
     """Returns the requested encryption, or None for the bucket's default. Raises CodedError for invalid headers."""
     key = customer_key(headers)
     method = headers.get(_SSE)
@@ -56,7 +56,7 @@ def wanted(headers: Mapping[str, str]) -> Encryption | None:
     return Encryption(method=method, key_id=key_name(key_id), context=context)
 
 
-def refuse_choice(headers: Mapping[str, str]) -> None:
+def reject_encryption_header(headers: Mapping[str, str]) -> None:
     """Rejects x-amz-server-side-encryption on a read."""
     if _SSE in headers:
         raise CodedError(

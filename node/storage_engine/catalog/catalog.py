@@ -1,6 +1,6 @@
 """A drive's open catalog: its rows, the pending write batch and the in-memory indexes.
 
-All operations from one socket read are applied in order to an overlay, which `write_out` writes as one atomic,
+All operations from one socket read are applied in order to an overlay, which `write_pending_batch` writes as one atomic,
 numbered RocksDB batch. The syncer advances `durable` to the last batch written before its flush began. A row
 changed by a synced operation is marked with its batch number, and replies about that row wait until it is durable,
 so no reply reveals state that a power failure could undo. Commit flags, discards and queue rows are not marked,
@@ -111,7 +111,7 @@ class Catalog:
             self._migrate(stored)
             clean = self.get(row_format.ROW_CLEAN) is not None
         self.delete(row_format.ROW_CLEAN)
-        self.write_out()
+        self.write_pending_batch()
         self.engine.flush()
         return clean
 
@@ -123,7 +123,7 @@ class Catalog:
                 row_format.ROW_FORMAT,
                 row_format.encode_generation(row_format.ROW_FORMAT, version + 1),
             )
-            self.write_out()
+            self.write_pending_batch()
             self.engine.flush()
 
     def _load(self) -> None:
@@ -162,14 +162,14 @@ class Catalog:
         self.put(row_format.ROW_SCRUB, row_format.encode(row_format.ROW_SCRUB, self.scrub))
 
     def _all(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-        return self.engine.scan(prefix, row_format.after(prefix))
+        return self.engine.scan(prefix, row_format.prefix_upper_bound(prefix))
 
     def close(self, *, clean: bool) -> None:
         """Writes the last batch and closes. `clean` means that the next start needs no sweep."""
         if clean:
             self.put(row_format.ROW_CLEAN, row_format.seal(row_format.ROW_CLEAN, b""))
         try:
-            self.write_out()
+            self.write_pending_batch()
             self.engine.flush()
         finally:
             self.engine.close()
@@ -200,7 +200,7 @@ class Catalog:
     def delete_shard(self, row: bytes) -> None:
         self._shards[row] = None
 
-    def write_out(self) -> bool:
+    def write_pending_batch(self) -> bool:
         """Writes the pending batch and returns False if it was empty. A DriveError condemns the drive."""
         if self.tallies.changed:
             self.tallies.write()
@@ -280,7 +280,7 @@ class Catalog:
             return b""
         if field == row_format.SHARD_APART:
             return self.get_shard(key + entry.epoch)
-        return row_format.embedded(field)
+        return row_format.embedded_shard(field)
 
     def drop_in_doubt(self, key: bytes, epoch: bytes) -> None:
         epochs = self.in_doubt.get(key)
@@ -393,7 +393,7 @@ class Catalog:
             return []
         delta: dict[bytes, int] = dict.fromkeys(data_ids(added), 1) if added is not None else {}
         for entry in gone:
-            if entry.payload.shard or not rec.names_files(entry.payload.record):
+            if entry.payload.shard or not rec.has_shard_files(entry.payload.record):
                 continue
             for data_id in data_ids(rec.decode(entry.payload.record)):
                 delta[data_id] = delta.get(data_id, 0) - 1

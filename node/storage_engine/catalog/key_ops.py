@@ -182,7 +182,7 @@ class KeyOps:
         if register.entries:
             catalog.cache_register(key, after)  # needed to drop older entries once committed
         else:
-            catalog.alone[key] = (epoch, rec.counted(record))
+            catalog.alone[key] = (epoch, rec.usage_contribution(record))
         return drive_ops.CommitVote(True, after.highest), True
 
     def _own_shard(self, key: bytes, epoch: bytes) -> drive_ops.Shard:

@@ -134,7 +134,7 @@ def newest_epoch(row: bytes, value: bytes) -> bytes:
     return entries[-1].epoch if entries else b""
 
 
-def is_bare(row: bytes, value: bytes) -> bool:
+def lacks_inline_shard(row: bytes, value: bytes) -> bool:
     """Returns whether the newest entry has lost its inline shard, which is the last field of the row."""
     if not value.endswith(_LOST_AT_THE_END, 0, -8):
         return False  # the common case needs no decoding
@@ -175,12 +175,12 @@ def shard_field(shard: bytes | memoryview) -> bytes:
     return SHARD_APART if len(shard) > DRIVE_EMBEDDED_SHARD_BYTES else _EMBEDDED + shard
 
 
-def embedded(field: bytes) -> bytes:
+def embedded_shard(field: bytes) -> bytes:
     """Returns the shard embedded in an EntryRow.shard value."""
     return field[1:]
 
 
-def after(prefix: bytes) -> bytes:
+def prefix_upper_bound(prefix: bytes) -> bytes:
     """Returns the smallest byte string above all that start with `prefix`, or b"" if there is none."""
     stripped = prefix.rstrip(b"\xff")
     return stripped[:-1] + bytes((stripped[-1] + 1,)) if stripped else b""

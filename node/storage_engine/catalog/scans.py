@@ -30,7 +30,7 @@ class ScanOps:
     def scan(self, op: drive_ops.Scan) -> tuple[drive_ops.Reply, bool]:
         if self._catalog.rebuilding:
             raise DriveError(DriveFault.REBUILDING, "this drive was replaced and is being rebuilt")
-        self._catalog.write_out()
+        self._catalog.write_pending_batch()
         return self._answer(op), self._catalog.anything_unsynced()
 
     def _answer(self, op: drive_ops.Scan) -> drive_ops.Page | drive_ops.DigestMatch:
@@ -47,7 +47,9 @@ class ScanOps:
         """Returns the digest of a page without common prefixes, at a sixth of the cost of building it."""
         base = row_format.REGISTER + op.bucket.encode() + b"\0"
         skip, limit = len(base), min(max(op.limit, 0), MAX_PAGE)
-        walk = self._catalog.engine.scan(base + _start(op), row_format.after(base + op.prefix))
+        walk = self._catalog.engine.scan(
+            base + _start(op), row_format.prefix_upper_bound(base + op.prefix)
+        )
         newest = (
             row[skip:] + epoch
             for row, value in walk
@@ -60,7 +62,7 @@ class ScanOps:
         base = row_format.REGISTER + op.bucket.encode() + b"\0"
         prefix, delimiter = op.prefix, op.delimiter
         limit = min(max(op.limit, 0), MAX_PAGE)
-        cursor = self._catalog.engine.cursor(row_format.after(base + prefix))
+        cursor = self._catalog.engine.cursor(row_format.prefix_upper_bound(base + prefix))
         cursor.seek(base + _start(op))
         in_doubt = self._catalog.in_doubt
         skip = len(base)
@@ -87,7 +89,7 @@ class ScanOps:
                 if cut >= 0:
                     common = key[: cut + len(delimiter)]
                     listed.append(drive_ops.ListingEntry(common, 0, newest.epoch))
-                    beyond = row_format.after(common)
+                    beyond = row_format.prefix_upper_bound(common)
                     if not beyond:
                         return drive_ops.Page(tuple(listed), False)
                     cursor.seek(base + beyond)
@@ -101,7 +103,7 @@ class ScanOps:
     def entries(self, op: drive_ops.ListEntries) -> tuple[drive_ops.Reply, bool]:
         """Lists keys. A key with a corrupt row or lost data has kind 0 and an empty epoch, and needs repair."""
         catalog = self._catalog
-        catalog.write_out()
+        catalog.write_pending_batch()
         if op.known and not op.epochs and self._raw_digest(op) == op.known:
             return drive_ops.RawPage((), catalog.floor, False, True), catalog.anything_unsynced()
         limit = min(max(op.limit, 0), MAX_PAGE)
@@ -120,7 +122,7 @@ class ScanOps:
 
     def _all_keys(self, op: drive_ops.ListEntries) -> Iterator[tuple[bytes, bytes]]:
         start = row_format.REGISTER + (op.after + b"\0" if op.after else b"")
-        return self._catalog.engine.scan(start, row_format.after(row_format.REGISTER))
+        return self._catalog.engine.scan(start, row_format.prefix_upper_bound(row_format.REGISTER))
 
     def _raw_digest(self, op: drive_ops.ListEntries) -> bytes:
         """Returns the digest of a ListEntries page, at a fraction of the cost of building it."""
@@ -131,7 +133,7 @@ class ScanOps:
                 return drive_ops.page_digest(names, more=True)
             try:
                 row_format.unseal(row, value)  # a corrupt row must not match the intact one
-                if row_format.is_bare(row, value):
+                if row_format.lacks_inline_shard(row, value):
                     names.append(row[1:])
                 elif epoch := row_format.newest_epoch(row, value):
                     names.append(row[1:] + epoch)
@@ -165,13 +167,13 @@ class ScanOps:
     def tombstones(self, op: drive_ops.ListTombstones) -> tuple[drive_ops.Reply, bool]:
         """Lists collectable tombstones, and drops the hints of keys that were rewritten or removed."""
         catalog = self._catalog
-        catalog.write_out()
+        catalog.write_pending_batch()
         limit = min(max(op.limit, 1), MAX_PAGE)
         start = row_format.TOMBSTONE + (op.after + b"\0" if op.after else b"")
         found: list[tuple[bytes, bytes, float]] = []
         after = b""
         for seen, (row, value) in enumerate(
-            catalog.engine.scan(start, row_format.after(row_format.TOMBSTONE)), start=1
+            catalog.engine.scan(start, row_format.prefix_upper_bound(row_format.TOMBSTONE)), start=1
         ):
             key = row[1:]
             since_s = self._since(row, value)
@@ -208,13 +210,15 @@ class ScanOps:
     def pending(self, op: drive_ops.ListPending) -> tuple[drive_ops.Reply, bool]:
         """Lists in-doubt writes and repair entries by key. A key's entries are never split across pages."""
         catalog = self._catalog
-        catalog.write_out()
+        catalog.write_pending_batch()
         limit = min(max(op.limit, 1), MAX_PAGE)
         start = row_format.QUEUE + (op.after + b"\0" if op.after else b"")
         queued: dict[bytes, row_format.QueueRow] = {}
         writes: list[bytes] = []
         if op.repairs and catalog.queue_depth:
-            for row, value in catalog.engine.scan(start, row_format.after(row_format.QUEUE)):
+            for row, value in catalog.engine.scan(
+                start, row_format.prefix_upper_bound(row_format.QUEUE)
+            ):
                 if (entry := catalog.queue_entry(row, value)) is not None:
                     queued[row[1:]] = entry
                 if len(queued) > limit:
@@ -252,7 +256,7 @@ def _start(op: drive_ops.Scan) -> bytes:
     if op.delimiter and op.after.startswith(op.prefix):
         cut = op.after.find(op.delimiter, len(op.prefix))
         if cut >= 0 and cut + len(op.delimiter) == len(op.after):
-            return row_format.after(op.after) or op.after + b"\0"
+            return row_format.prefix_upper_bound(op.after) or op.after + b"\0"
     return op.after + b"\0"
 
 

@@ -49,7 +49,7 @@ class Catalog(Protocol):
     def get(self, row: bytes) -> bytes | None: ...
     def put(self, row: bytes, value: bytes) -> None: ...
     def delete(self, row: bytes) -> None: ...
-    def write_out(self) -> bool: ...
+    def write_pending_batch(self) -> bool: ...
 
 
 class UsageCounters:
@@ -87,7 +87,7 @@ class UsageCounters:
         """Records that the committed version of `key` now counts as `after` instead of `before`."""
         if before == after:
             return
-        place = rec.counted_in(key)
+        place = rec.usage_bucket(key)
         if place is None:
             return
         change = after[0] - before[0], after[1] - before[1]
@@ -133,9 +133,9 @@ class UsageCounters:
 
     def recount(self, op: drive_ops.Recount) -> tuple[drive_ops.Reply, bool]:
         catalog = self._catalog
-        catalog.write_out()
+        catalog.write_pending_batch()
         walk = self._recount = self._recount or _Recount()
-        cursor = catalog.engine.cursor(row_format.after(row_format.REGISTER))
+        cursor = catalog.engine.cursor(row_format.prefix_upper_bound(row_format.REGISTER))
         cursor.seek(row_format.REGISTER + (walk.after + b"\0" if walk.after else b""))
         for _ in range(min(max(op.keys, 1), _MAX_PAGE)):
             item = cursor.item()
@@ -143,7 +143,7 @@ class UsageCounters:
                 return drive_ops.Recounted(True, walk.keys, self._finish(walk)), False
             walk.after = item[0][1:]
             walk.keys += 1
-            place = rec.counted_in(walk.after)
+            place = rec.usage_bucket(walk.after)
             if place is not None:
                 _add(walk.found, place, self._held(*item))
             cursor.next()
@@ -154,7 +154,7 @@ class UsageCounters:
         try:
             entries = row_format.decode_register(row, value).entries
             if entries and entries[0].epoch not in self._catalog.in_doubt.get(row[1:], ()):
-                return rec.counted_of(entries[0].record)
+                return rec.encoded_usage_contribution(entries[0].record)
         except (DriveError, rec.RecordError, msgspec.MsgspecError):
             pass
         return NOTHING
@@ -175,7 +175,7 @@ def usage_of(register: Register) -> Counted:
     """Returns a register's usage. Only its oldest entry can be committed."""
     if not register.entries or not register.entries[0].decided:
         return NOTHING
-    return rec.counted_of(register.entries[0].payload.record)
+    return rec.encoded_usage_contribution(register.entries[0].payload.record)
 
 
 def _add(tallies: dict[bytes, _Numbers], place: tuple[bytes, bool], change: Counted) -> None:

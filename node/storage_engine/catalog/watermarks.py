@@ -62,7 +62,7 @@ class WatermarkStore:
         kept = [*ended, (self.incarnation, found)][-DRIVE_INCARNATIONS_KEPT:]
         self._ends = dict(kept[:-1])
         catalog.put(ROW_INCARNATIONS, row_format.seal(ROW_INCARNATIONS, _encoder.encode(kept)))
-        catalog.write_out()
+        catalog.write_pending_batch()
         catalog.engine.flush()
 
     @property

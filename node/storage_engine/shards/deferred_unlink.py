@@ -44,7 +44,7 @@ class DeferredUnlinks:
 
         return flushed
 
-    def are_read(self, data_ids: Sequence[bytes]) -> None:
+    def mark_being_read(self, data_ids: Sequence[bytes]) -> None:
         now = self._monotonic()
         for data_id in data_ids:
             self._read_at.pop(data_id, None)

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from node.errors import NoSuchKey, NoSuchVersion
 from node.s3.authorization.context import condition_context
-from node.s3.handlers.steps.object_records import reveal_missing
+from node.s3.handlers.steps.object_records import authorize_not_found
 from node.s3.types import Operation, Request
 
 T = TypeVar("T")
@@ -36,5 +36,5 @@ async def perform(request: Request, handler: Callable[[Request], Awaitable[T]]) 
         return await handler(request)
     except (NoSuchKey, NoSuchVersion):
         if "x-amz-copy-source" not in request.operation.headers:  # copies check their source
-            await reveal_missing(request)
+            await authorize_not_found(request)
         raise

@@ -8,7 +8,7 @@ from node.model.versions import ENABLED, VERSIONING
 from node.s3.types import Request
 
 
-async def of_replica(request: Request, action: str) -> dict[str, str]:
+async def accept_replica(request: Request, action: str) -> dict[str, str]:
     """Authorizes an incoming replica and returns its system metadata, which is empty for an ordinary write."""
     text = request.headers.get(REPLICA_HEADER)
     if text is None:

@@ -9,7 +9,7 @@ from node.s3.replies import requested_version
 from node.s3.types import Request
 
 
-async def reveal_missing(request: Request, bucket: str = "", key: str = "") -> None:
+async def authorize_not_found(request: Request, bucket: str = "", key: str = "") -> None:
     """Raises AuthError unless the caller may list the missing key, which defaults to the request's."""
     request.context = {**request.context, "s3:prefix": key or request.key}
     await request.allow("s3:ListBucket", bucket or request.bucket)
