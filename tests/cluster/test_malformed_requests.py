@@ -11,7 +11,8 @@ from tests.fakes.invalid_requests import RawClient, destroys, odd_paths, query_c
 
 from .dev_cluster import CREDENTIALS, DevCluster
 
-pytestmark = pytest.mark.timeout(600)
+# A 503 from drives that were starved of CPU time would count as a server error.
+pytestmark = [pytest.mark.exclusive, pytest.mark.timeout(600)]
 
 
 @pytest.fixture(scope="module")
