@@ -25,7 +25,7 @@ echo "== clusters under faults, one test at a time"
 
 # These mostly wait for leases and repair, so more workers than cores pay off.
 echo "== other clusters"
-"${run[@]}" -m "not exclusive and not full" -n 4 --dist loadfile --no-loadscope-reorder \
+"${run[@]}" -m "not exclusive and not full" -n 3 --dist loadfile --no-loadscope-reorder \
   tests/cluster || failed=$?
 
 echo "== real servers, clients, browser and drive processes"
