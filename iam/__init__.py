@@ -1,3 +1,1 @@
-"""AWS-compatible identity and access management without I/O: request signatures, policies, users, roles and
-sessions.
-"""
+"""AWS-compatible identity and access management without I/O: signatures, policies, users, roles and sessions."""

@@ -1,4 +1,4 @@
-"""Aliases in policies: Holdfast's action names for AWS actions, and built-in policies that have two names.
+"""Maps AWS action names to Holdfast's equivalents, and resolves the alternative names of built-in policies.
 
 Every API authorizes an operation under one action name, which is AWS's if there is one. Policies that use the admin
 API's names keep their meaning, and a condition on a built-in policy also applies to its other name.

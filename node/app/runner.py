@@ -1,4 +1,4 @@
-"""Runs background jobs periodically, each through the guard with its own policy."""
+"""Runs background jobs periodically, each with its own timeout and concurrency limit."""
 
 from __future__ import annotations
 

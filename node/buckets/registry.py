@@ -1,4 +1,4 @@
-"""Creates, configures, caches and deletes buckets. Each is a document whose generation every commit carries.
+"""Creates, configures, caches and deletes buckets, which are stored as system documents.
 
 Deleting a bucket first fences its generation on the drives, so no write is acknowledged into a deleted bucket, and
 a recreated bucket has a higher generation. Caching a bucket for BUCKET_CACHE_S is therefore harmless: the drives

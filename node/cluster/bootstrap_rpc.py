@@ -1,4 +1,4 @@
-"""Carries bootstrap requests to local drives (through the gate) and remote ones (FORMING calls).
+"""Sends cluster bootstrap requests (format.json reads and writes, handshakes) to local and remote drives.
 
 The handler accepts only harmless requests. A peer may read any format, but may write one only to the drive that it
 is meant for, never for another cluster, and never to an empty drive of a formed cluster, which only the drive's own

@@ -1,3 +1,1 @@
-"""Authentication and authorization on a node: the replicated IAM directory, sessions, OpenID Connect and master
-keys.
-"""
+"""Authentication and authorization on a node: the IAM directory, sessions, OpenID Connect and master keys."""

@@ -1,4 +1,4 @@
-"""Turns the response headers of a version at the source into a record, and names what cannot be kept. No I/O."""
+"""Converts an object's headers at the migration source to a metadata record, and lists unsupported attributes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Assigns each source version the sort key that orders it among the local versions of its key. No I/O.
+"""Computes sort keys that order object versions from the migration source among local versions. No I/O.
 
 A sort key has the form of a version id (decision 0022): a timestamp and a unique suffix. The id from a Holdfast
 source is used as it is. Otherwise the suffix is derived from the source's id, so every copy of a version gets the

@@ -1,4 +1,4 @@
-"""What each task does with one key of a migrating bucket: copy it, repair it, compare it or copy it back."""
+"""Runs a migration task on one key: copies, repairs, verifies or copies back its versions."""
 
 from __future__ import annotations
 

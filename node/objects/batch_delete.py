@@ -1,5 +1,4 @@
-"""Deletes many keys of one bucket, with one group commit (node.quorum.group_commit) for keys of the same erasure
-set.
+"""Deletes many keys of one bucket, with one group commit for the keys of each erasure set.
 
 A group locks its keys, looks them up in one request and commits all tombstones or delete markers together. Special
 cases (a key being relocated, an in-doubt write, a concurrent write) fall back to the single-key delete. Groups run

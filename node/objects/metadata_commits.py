@@ -1,4 +1,4 @@
-"""Commits a new record for data that is already stored, such as changed tags or a noncurrent version.
+"""Commits new metadata for object data that is already stored, for example after a tag change.
 
 Drives count references to a shard file, so either record can be deleted first. Inline shards have no file to share
 and are sent with the new record. A drive without the data cannot accept the record; if too many drives are in that

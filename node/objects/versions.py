@@ -1,5 +1,4 @@
-"""Object versioning. The current version is the key's record; each noncurrent one is a system record in the same
-set.
+"""Object versioning: stores, finds and deletes the current and noncurrent versions of a key.
 
     version/<bucket>/<key> NUL <sort key>      a noncurrent version; the newest sorts first
 

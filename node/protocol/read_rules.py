@@ -1,4 +1,4 @@
-"""Determines a key's current version from the responses of its drives, by the model-checked rules 0 to 3.
+"""Determines a key's current version from the responses of a read quorum of drives.
 
 The set has n drives and write quorum W. At least R = n - n//2 have responded and u have not. Each candidate X is
 evaluated, newest first:

@@ -1,4 +1,4 @@
-"""Caches the highest epochs of keys, so that a coordinator can guess the base and write in one round.
+"""Caches the latest write epoch of each key, so that a write can skip its read round.
 
 A drive accepts a commit only if its highest epoch is not above the commit's base. Any highest epoch that was once
 read is therefore a safe base: if the key was written since, the drives refuse, the attempt is dead and the write

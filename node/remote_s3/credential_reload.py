@@ -1,4 +1,4 @@
-"""Reads HOLDFAST_REPLICATION_TARGETS_FILE again while the node runs, so that temporary credentials can be renewed."""
+"""Reloads the credentials of remote targets from HOLDFAST_REPLICATION_TARGETS_FILE while the node runs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Resolves in-doubt writes in the background: each is completed or proved dead without waiting for a reader.
+"""Completes or discards in-doubt writes (those with an unknown outcome) in the background.
 
 A commit leaves an in-doubt row on each drive, which the commit notification removes. A row older than
 RESOLVE_AFTER_S means that the coordinator failed or its notification was lost. The key is then looked up as by a

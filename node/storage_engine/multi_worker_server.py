@@ -1,4 +1,4 @@
-"""The request loop of a drive process that also serves the node's workers, each with its own socket and arena.
+"""The request loop of a drive process on a node with several worker processes, each with its own connection.
 
 The main process passes each worker's descriptors over a handoff socket. One thread serves all callers, and the
 upper bits of call ids and arena offsets identify the caller. A disconnected worker's arena stays mapped until its

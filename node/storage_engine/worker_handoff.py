@@ -1,4 +1,4 @@
-"""Constants for handing a worker's connection and arena to a drive process, shared by both sides."""
+"""Constants for passing a worker process's socket and shared memory to a drive process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An epoch cache whose new entries are sent to the node's other processes, so that their writes can guess a base."""
+"""Shares each key's latest write epoch among a node's processes, so that their writes can skip a read round."""
 
 from __future__ import annotations
 

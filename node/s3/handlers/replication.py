@@ -1,4 +1,4 @@
-"""Handler for PutBucketReplication, which passes S3 the role whose permissions replication uses."""
+"""Handler for PutBucketReplication, which also checks the caller's iam:PassRole permission."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""Reads a request body over ASGI, removes its framing and verifies its digests. Implements
-`node.model.objects.Body`.
+"""Reads a request body over ASGI, removes its framing and verifies its digests.
 
 `readinto` fills the object layer's stripe buffers. Holdfast's own server reads the socket directly into them
 (node.http.body_reader). A framed body, or one from another server, arrives as ASGI messages and is copied once. The

@@ -1,4 +1,4 @@
-"""A drive's open catalog: its rows, the pending write batch and the in-memory indexes.
+"""A drive's open metadata catalog: its RocksDB database, unwritten changes and in-memory indexes.
 
 All operations from one socket read are applied in order to an overlay, which `write_pending_batch` writes as one atomic,
 numbered RocksDB batch. The syncer advances `durable` to the last batch written before its flush began. A row

@@ -1,4 +1,4 @@
-"""The binary format of the rows in a drive's catalog.
+"""The binary format of the key-value pairs ("rows") in a drive's RocksDB metadata catalog.
 
     r key          register: highest epoch and entries, with small inline shards embedded
     u key epoch    in-doubt entry: when it was accepted; committing a plain write only deletes this row

@@ -1,4 +1,4 @@
-"""Range scans of a catalog: listings, redundancy scans, collectable tombstones and pending work."""
+"""Range scans of a drive's metadata for listings, redundancy scans, tombstone collection and the repair queue."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads or updates the record of the object that a request addresses."""
+"""Reads or updates the metadata record of the object that an S3 request addresses."""
 
 from __future__ import annotations
 
