@@ -43,7 +43,9 @@ async def sync_with_peers(node: Host, supervisor: Supervisor | None) -> None:
 
 async def _handshake_all(node: Host, peers: list[str], deadline: float) -> None:
     """Runs the handshakes concurrently, so that an unresponsive peer does not delay the others."""
-    handshakes = [node.handshake.shake_hands(p, node.peers, deadline=deadline) for p in peers]
+    handshakes = [
+        node.handshake.exchange_handshakes(p, node.peers, deadline=deadline) for p in peers
+    ]
     for result in await asyncio.gather(*handshakes, return_exceptions=True):
         if isinstance(result, BaseException) and not isinstance(result, HoldfastError):
             raise result

@@ -117,7 +117,7 @@ class Encrypter:
     ) -> ObjectKey | None:
         """Returns the key that the client asks for, or else the bucket. None: the object is not encrypted.
 
-        A caller that stores a body before it commits asks for a `provisional` key, and calls `renewed` afterwards.
+        A caller that stores a body before it commits asks for a `provisional` key, and calls `with_current_master_key` afterwards.
         """
         wanted = wanted or default_encryption(info)
         if wanted is None:
@@ -137,9 +137,9 @@ class Encrypter:
         system = {METHOD: wanted.method, WRAPPED: _text(wrapped), KEY_ID: key_id}
         if wanted.context:
             system[CONTEXT] = wanted.context
-        return ObjectKey(key, system if provisional else await self.renewed(system))
+        return ObjectKey(key, system if provisional else await self.with_current_master_key(system))
 
-    async def renewed(self, system: Mapping[str, str]) -> dict[str, str]:
+    async def with_current_master_key(self, system: Mapping[str, str]) -> dict[str, str]:
         """Returns a record's annotations for an immediate commit: its master key may have changed meanwhile."""
         if KEY_ID not in system:
             return dict(system)

@@ -60,7 +60,7 @@ class ClusterDriveAccess:
 
     async def read(self, node: str, drive: int, *, deadline: float) -> bytes:
         if node == self._me:
-            reply = await self._gate.ask_at(drive, drive_ops.FormatRead(), deadline=deadline)
+            reply = await self._gate.call_by_index(drive, drive_ops.FormatRead(), deadline=deadline)
         else:
             reply = await self._ask(node, ReadFormatRequest(drive), deadline)
         if not isinstance(reply, drive_ops.Blob):
@@ -69,7 +69,7 @@ class ClusterDriveAccess:
 
     async def write(self, node: str, drive: int, data: bytes, *, deadline: float) -> None:
         if node == self._me:
-            await self._gate.ask_at(drive, drive_ops.FormatWrite(data), deadline=deadline)
+            await self._gate.call_by_index(drive, drive_ops.FormatWrite(data), deadline=deadline)
         else:
             await self._ask(node, WriteFormatRequest(drive, data), deadline)
 
@@ -108,7 +108,7 @@ class Handshake:
         """Returns the incompatible peers, with reasons. This node is not ready while there are any."""
         return {peer: found for peer, found in self._differences.items() if found}
 
-    async def shake_hands(
+    async def exchange_handshakes(
         self, peer: str, peers: PeerClient, *, deadline: float
     ) -> tuple[str, ...]:
         """Compares with a peer on each connect, learns of its drive replacements and returns the differences."""
@@ -146,7 +146,9 @@ class Handshake:
                 drive_ops.Failed(DriveFault.BAD_REQUEST, "this node lists fewer drives")
             )
         try:
-            return drive_ops.encode(await self._gate.ask_at(question.drive, op, deadline=deadline))
+            return drive_ops.encode(
+                await self._gate.call_by_index(question.drive, op, deadline=deadline)
+            )
         except DriveFailed as error:
             return drive_ops.encode(drive_ops.Failed(error.fault, error.detail))
 

@@ -368,7 +368,7 @@ class Membership:
         if after is not before:
             self._changed(peer, before, after)
         elif after is not PeerStatus.DEAD:
-            self._links.kick(peer.name)
+            self._links.retry_now(peer.name)
 
     def _restarted(self, peer: _Peer, incarnation: int, now: float) -> None:
         """Handles a new incarnation of a peer, which proves that the previous process is gone."""

@@ -353,7 +353,7 @@ class DriveGate:
         """Sends an operation and returns the decoded reply. Raises DriveFailed for a Failed reply."""
         return _checked(await self.call(drive_id, op, deadline=deadline, slabs=slabs))
 
-    async def ask_at(
+    async def call_by_index(
         self, index: int, op: drive_ops.DriveOp, *, deadline: float
     ) -> drive_ops.Reply:
         """Like `ask`, but by index, for use before the id is known: FormatRead, FormatWrite, HealthCheck."""

@@ -129,7 +129,7 @@ class Rewrapper:
             step.failures.append((at, str(error)))
 
     async def _rewrap(self, at: RewrapCursor, listed: Mapping[str, str], deadline: float) -> None:
-        wrapped = (await self._cases.writes.encrypter.renewed(listed))[WRAPPED]
+        wrapped = (await self._cases.writes.encrypter.with_current_master_key(listed))[WRAPPED]
 
         def change(record: Record) -> Record:
             if record.system.get(WRAPPED) != listed[WRAPPED]:

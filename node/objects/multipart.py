@@ -257,7 +257,7 @@ class Multipart:
                 return done
             raise
         check_size(sum(part.size for part in found), size)
-        encrypted = await self._encrypter.renewed(
+        encrypted = await self._encrypter.with_current_master_key(
             multipart_annotations(upload, (existing[part.number] for part in parts))
         )
         combined = upload.checksums or combine(algorithm, made_for, found, checksums)

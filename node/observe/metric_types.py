@@ -58,7 +58,7 @@ class HistogramCell:
             self.counts[bisect_left(self.bounds, value)] += 1
             self.sum += value
 
-    def cumulated(self) -> list[tuple[str, float]]:
+    def cumulative_counts(self) -> list[tuple[str, float]]:
         """Returns (upper bound, cumulative count) for each bucket, ending with +Inf."""
         rows, total = [], 0
         for bound, count in zip(
@@ -194,5 +194,5 @@ class Histograms(Family[HistogramCell]):
     def collect(self) -> Iterable[Metric]:
         family = HistogramMetricFamily(self.name, self.documentation, labels=self.labels)
         for values, cell in self.cells():
-            family.add_metric(values, cell.cumulated(), cell.sum)
+            family.add_metric(values, cell.cumulative_counts(), cell.sum)
         yield family

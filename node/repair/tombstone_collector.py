@@ -171,7 +171,7 @@ class TombstoneCollector:
                 slots = [slot for slot, reply in answers.items() if _lacks(reply, index)]
                 self._queue_repair(view, tombstone, tuple(slots))
         if lacking:
-            self._observer.collect_lacking(lacking)
+            self._observer.collection_blocked(lacking)
         return whole
 
     def _queue_repair(self, view: SetView, tombstone: Tombstone, slots: tuple[int, ...]) -> None:

@@ -129,12 +129,12 @@ class PeerClient:
             if link.state is LinkState.READY:
                 self._guard.probe_succeeded(self._guard.target("peer", peer, lane))
 
-    def kick(self, peer: str) -> None:
+    def retry_now(self, peer: str) -> None:
         """Handles a heartbeat: reconnects links that are backing off and probes idle breakers."""
         now = self._clock.monotonic()
         for lane in LINK_LANES:
             link = self.links[(peer, lane)]
-            link.kick()
+            link.retry_now()
             # Connecting closes the breaker anyway, and a probe waiting for that would block real calls.
             breaker = self._guard.target("peer", peer, lane).breaker
             if link.state is LinkState.READY and breaker.is_idle(now):

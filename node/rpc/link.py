@@ -5,7 +5,7 @@ queued while its last batch was in flight, so batches grow with load and a singl
 task or timer of its own: it is an entry in `_waiting`, and the guard applies its timeout.
 
 When the stream breaks, waiting calls fail with TargetFailed. The link reconnects immediately after a working
-session, and otherwise backs off from 100 ms to 1 s; a heartbeat (`kick`) ends the backoff. Calls queue while the
+session, and otherwise backs off from 100 ms to 1 s; a heartbeat (`retry_now`) ends the backoff. Calls queue while the
 link is connecting and fail immediately during a backoff.
 
 One-way messages release locks, and a lost release blocks its key for a lease. The link therefore keeps each one
@@ -203,7 +203,7 @@ class Link:
             await asyncio.gather(self._task, return_exceptions=True)
         self._fail_all(TargetFailed("this node is stopping"))
 
-    def kick(self) -> None:
+    def retry_now(self) -> None:
         """Ends the backoff, because the peer has responded."""
         if self._pause is not None and not self._pause.done():
             self._pause.set_result(None)
@@ -218,7 +218,7 @@ class Link:
         if self.state is LinkState.DIALLING and self._stream is not None:
             self._hurry = True
             self._stream.abort()
-        self.kick()
+        self.retry_now()
 
     def cut(self) -> None:
         """Drops the connection to a peer that was declared offline, so that the next one is new."""

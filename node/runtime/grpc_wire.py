@@ -485,7 +485,7 @@ class GrpcHeartbeatSender:
         )
         self._thread.start()
 
-    def kick(self, peer: str) -> None:
+    def retry_now(self, peer: str) -> None:
         self._kicked.add(peer)
         self._wake.set()
 

@@ -121,7 +121,7 @@ class HeartbeatSender(Protocol):
         """
         ...
 
-    def kick(self, peer: str) -> None:
+    def retry_now(self, peer: str) -> None:
         """Sends a heartbeat to this peer immediately."""
         ...
 

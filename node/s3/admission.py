@@ -135,7 +135,7 @@ class Permit:
         self._recall()
 
     @property
-    def waits_since(self) -> float:
+    def wait_started_at(self) -> float:
         """When the current wait for the client began, or the current time if there is none."""
         return self._clock.monotonic() if self._since is None else self._since
 
@@ -202,7 +202,7 @@ class ClassQueue:
         """Recalls lent memory until `wanted` bytes are free, starting with the longest-stalled clients."""
         self._lends_from = self._clock.monotonic() + LEND_AFTER_S
         borrowers = [client for client in self.clients if client.can_return]
-        for client in sorted(borrowers, key=lambda each: each.waits_since):
+        for client in sorted(borrowers, key=lambda each: each.wait_started_at):
             if self.permits.free >= wanted:
                 return
             client.recall()

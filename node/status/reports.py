@@ -437,7 +437,7 @@ class StatusExchange:
             node = self._node
             deadline = node.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
             try:
-                await node.gate.ask_at(index, drive_ops.RetireContents(), deadline=deadline)
+                await node.gate.call_by_index(index, drive_ops.RetireContents(), deadline=deadline)
             except DriveFailed as error:
                 raise ClientError(f"{path} cannot be rebuilt: {error}") from error
         elif await self._accept_rolled_back(index):
@@ -453,7 +453,7 @@ class StatusExchange:
         known = node.engine.rollback_check.of_drive(drive.drive_id)
         deadline = node.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
         try:
-            await node.gate.ask_at(index, drive_ops.AcceptRollback(known), deadline=deadline)
+            await node.gate.call_by_index(index, drive_ops.AcceptRollback(known), deadline=deadline)
         except DriveFailed as error:
             raise ClientError(
                 f"{drive.path} cannot be accepted with its current contents: {error}"

@@ -89,7 +89,7 @@ async def until_formatted(gate: DriveGate, index: int, data: bytes) -> None:
         while True:
             try:
                 deadline = asyncio.get_running_loop().time() + 10
-                await gate.ask_at(index, drive_ops.FormatWrite(data), deadline=deadline)
+                await gate.call_by_index(index, drive_ops.FormatWrite(data), deadline=deadline)
                 return
             except (DeadlineExceeded, TargetDown):
                 await asyncio.sleep(0.1)

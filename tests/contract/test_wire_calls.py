@@ -236,7 +236,7 @@ async def test_idle_breaker_is_closed_by_a_probe(lane: Lane) -> None:
         assert target.breaker.state is BreakerState.OPEN
 
         def heartbeat_closes_it() -> bool:
-            peers.kick(callee.name)
+            peers.retry_now(callee.name)
             return target.breaker.state is BreakerState.CLOSED
 
         await until(heartbeat_closes_it)
@@ -247,7 +247,7 @@ async def test_probe_slot_stays_free_while_the_link_connects() -> None:
     async with silent_listener() as name, caller(name, linked=False, guard=guard) as peers:
         peers.lost(name)
         peers.returned(name)
-        peers.kick(name)
+        peers.retry_now(name)
         breaker = guard.target("peer", name, Lane.BULK).breaker
         assert breaker.state is BreakerState.HALF_OPEN
         assert not breaker.would_refuse(CLOCK.monotonic())

@@ -31,7 +31,7 @@ class NoLinks:
     def returned(self, peer: str) -> None:
         self.log.append(("returned", peer))
 
-    def kick(self, peer: str) -> None:
+    def retry_now(self, peer: str) -> None:
         pass
 
     def on_peer_activity(self, callback: Callable[[str], None]) -> None:

@@ -270,7 +270,7 @@ async def refresh_job_state(running: Any) -> None:
     runner = running.engine.runner
     for peer in running.peers.peers:
         deadline = running.clock.monotonic() + 5.0
-        await running.handshake.shake_hands(peer, running.peers, deadline=deadline)
+        await running.handshake.exchange_handshakes(peer, running.peers, deadline=deadline)
     for job in runner.jobs:
         if job.name in ("pause", "drive_review", "gauges"):
             await runner.once(job)

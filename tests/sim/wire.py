@@ -439,10 +439,10 @@ class SimHeartbeatSender:
         if self._stopped:
             return
         for peer in peers:
-            self.kick(peer)
+            self.retry_now(peer)
         self.proc.after(interval_s, self._every, peers, interval_s)
 
-    def kick(self, peer: str) -> None:
+    def retry_now(self, peer: str) -> None:
         if self._make is None or self._stopped:
             return
         beat, loop = self._make(peer), asyncio.get_running_loop()

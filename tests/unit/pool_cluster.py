@@ -51,7 +51,7 @@ class PoolNode:
             forming=self.forming,
             access=world.drives,
             members=self,
-            shake_hands=self.shake_hands,
+            shake_hands=self.exchange_handshakes,
             alone=self.alone,
             own=self.published,
             clock=self.clock,
@@ -100,7 +100,7 @@ class PoolNode:
     def is_unlisted_online(self, node: str) -> bool:
         return node in self.world.nodes and node not in self.world.drives.offline
 
-    async def shake_hands(self, peer: str, deadline: float) -> tuple[str, ...]:
+    async def exchange_handshakes(self, peer: str, deadline: float) -> tuple[str, ...]:
         other = self.world.nodes.get(peer)
         if other is None or peer in self.world.drives.offline:
             raise Unavailable("it is offline")
@@ -147,7 +147,7 @@ class PoolCluster:
         for node in self.online():
             for other in self.online():
                 if other is not node:
-                    await node.shake_hands(other.name, 1e9)
+                    await node.exchange_handshakes(other.name, 1e9)
             await node.forming.store()
         for _ in range(200):  # lets the waiting nodes poll
             await asyncio.sleep(0)

@@ -164,7 +164,7 @@ async def test_operations_are_routed_by_drive_id(world: GateHarness) -> None:
     assert refused.value.fault == DriveFault.WRONG_DRIVE
     reply = drive_ops.decode_reply(await world.gate.call(DRIVE, b"\x93", deadline=deadline))
     assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.BAD_REQUEST
-    await world.gate.ask_at(0, drive_ops.FormatRead(), deadline=deadline)
+    await world.gate.call_by_index(0, drive_ops.FormatRead(), deadline=deadline)
     assert world.drive.frames[-1] == bytes(16) + drive_ops.encode(drive_ops.FormatRead())
     (drive,) = world.gate.local_drives()
     assert (drive.index, drive.label, drive.usage) == (0, "2-7", USAGE)

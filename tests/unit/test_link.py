@@ -112,7 +112,7 @@ def test_call_fails_fast_during_backoff_and_a_kick_reconnects() -> None:
         began = CLOCK.monotonic()
         with pytest.raises(TargetFailed):
             await link.submit(Method.DRIVE_OPS, b"", began + 5, "")
-        link.kick()
+        link.retry_now()
         await asyncio.sleep(0)
         await asyncio.sleep(0)
         assert len(wire.dialled) == attempts + 1 and CLOCK.monotonic() == began

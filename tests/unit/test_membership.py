@@ -159,7 +159,7 @@ class NoHeartbeats:
         answered: Callable[[str, bytes, float], None],
     ) -> None: ...
 
-    def kick(self, peer: str) -> None: ...
+    def retry_now(self, peer: str) -> None: ...
 
     def stop(self) -> None: ...
 
@@ -175,7 +175,7 @@ class Links:
     def returned(self, peer: str) -> None:
         self.log.append(f"returned {peer}")
 
-    def kick(self, peer: str) -> None:
+    def retry_now(self, peer: str) -> None:
         self.kicks += 1
 
     def on_peer_activity(self, on_traffic: Callable[[str], None]) -> None:

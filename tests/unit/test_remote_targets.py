@@ -65,7 +65,7 @@ def test_only_a_valid_file_with_the_same_address_renews_credentials(tmp_path, mo
             ("a=http://other:s@elsewhere", "new"),
         ):
             path.write_text(text)
-            remote = await file.renewed("a", remote)
+            remote = await file.with_current_credentials("a", remote)
             assert remote.access_key == expected, text
 
     asyncio.run(scenario())

@@ -103,7 +103,7 @@ class OneGate:
     def __init__(self, world: BootstrapCluster, node: str) -> None:
         self.world, self.node = world, node
 
-    async def ask_at(
+    async def call_by_index(
         self, index: int, op: drive_ops.FormatRead | drive_ops.FormatWrite, *, deadline: float
     ) -> drive_ops.Reply:
         if isinstance(op, drive_ops.FormatWrite):
@@ -152,7 +152,9 @@ async def test_handshake_propagates_replaced_drives() -> None:
     await mesh.bootstraps["node2:9002"].review()
     await mesh.bootstraps["node2:9002"].accept(0)
     calls = _Calls(mesh, "node1:9002")
-    found = await mesh.handshakes["node1:9002"].shake_hands("node2:9002", calls, deadline=1e9)
+    found = await mesh.handshakes["node1:9002"].exchange_handshakes(
+        "node2:9002", calls, deadline=1e9
+    )
     assert found == ()
     learnt = mesh.bootstraps["node1:9002"].cluster
     assert learnt is not None
@@ -168,7 +170,9 @@ async def test_handshake_with_another_cluster_is_reported_on_both_sides() -> Non
     await stranger.run()
     mesh.handshakes["node2:9002"] = Handshake("node2:9002", OneGate(other, "node2:9002"), stranger)
     calls = _Calls(mesh, "node1:9002")
-    found = await mesh.handshakes["node1:9002"].shake_hands("node2:9002", calls, deadline=1e9)
+    found = await mesh.handshakes["node1:9002"].exchange_handshakes(
+        "node2:9002", calls, deadline=1e9
+    )
     assert "node2:9002 belongs to cluster" in found[0]
     assert mesh.handshakes["node1:9002"].differences() == {"node2:9002": found}
     assert (

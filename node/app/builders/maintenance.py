@@ -105,7 +105,7 @@ def build_pools(node: Host, lock_service: LockService) -> PoolManager:
         forming=node.bootstrap,
         access=node.drives,
         members=node.membership,
-        shake_hands=lambda peer, deadline: node.handshake.shake_hands(
+        shake_hands=lambda peer, deadline: node.handshake.exchange_handshakes(
             peer, node.peers, deadline=deadline
         ),
         alone=topology_lock,

@@ -29,8 +29,8 @@ class ForwardingHeartbeatSender:
 
         self._sender.start(peers, interval_s, make, both)
 
-    def kick(self, peer: str) -> None:
-        self._sender.kick(peer)
+    def retry_now(self, peer: str) -> None:
+        self._sender.retry_now(peer)
 
     def stop(self) -> None:
         self._sender.stop()
@@ -42,7 +42,7 @@ class NullHeartbeatSender:
     def start(self, *_: object) -> None:
         pass
 
-    def kick(self, peer: str) -> None:
+    def retry_now(self, peer: str) -> None:
         pass
 
     def stop(self) -> None:

@@ -158,7 +158,7 @@ class Writes:
         system = new.system
         if sealing is not None and object_key is not None:
             try:
-                wrapped = await self.encrypter.renewed(object_key.system)
+                wrapped = await self.encrypter.with_current_master_key(object_key.system)
             except HoldfastError:
                 body_writer.abandon(view, stored)
                 raise

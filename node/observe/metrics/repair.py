@@ -76,5 +76,5 @@ class RepairMetrics:
     def collected(self, n: int) -> None:
         self._collected.cell().value += n
 
-    def collect_lacking(self, n: int) -> None:
+    def collection_blocked(self, n: int) -> None:
         self._not_collected.cell().value += n
