@@ -55,8 +55,8 @@ class QuorumPageFetch:
             return
         one: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
         one.add(member.node, self._sent(member, slots))
-        bound_s = self._late_s((member.node,))
-        await one.until(lambda: False, min(bound_s, self._left_s()))
+        timeout_s = self._late_s((member.node,))
+        await one.until(lambda: False, min(timeout_s, self._left_s()))
         for answer in one.results.values():
             page = drive_ops.decode_reply(replies(answer)[0])
             if isinstance(page, drive_ops.Page):

@@ -114,7 +114,7 @@ class RollbackCheck:
         except HoldfastError:
             self._waiting.discard(drive)  # it is not serving; the gate has the reason
             self._kept.pop(drive, None)  # its process may be restarted
-            self._gate.look(drive)
+            self._gate.check_now(drive)
             return
         assert isinstance(reply, drive_ops.RollbackStatus)
         kept.learn_all(unsent)
@@ -125,7 +125,7 @@ class RollbackCheck:
             self._waiting.add(drive)
         elif drive in self._waiting:
             self._waiting.discard(drive)
-            self._gate.look(drive)
+            self._gate.check_now(drive)
         if reply.rollback_checked:
             self._learn((reply.mine,), self._me)
 

@@ -208,7 +208,7 @@ class DriveGate:
         if label is not None:
             drive.label = label
 
-    def look(self, drive_id: bytes) -> None:
+    def check_now(self, drive_id: bytes) -> None:
         """Checks a drive immediately, because it may have become ready."""
         if (drive := self._by_id.get(drive_id)) is not None:
             self._check_now(drive)

@@ -49,7 +49,6 @@ class Call(Generic[T]):
     __slots__ = (
         "began",
         "blames",
-        "bound_s",
         "cancel_bound",
         "future",
         "guard",
@@ -58,6 +57,7 @@ class Call(Generic[T]):
         "row",
         "target",
         "ticket",
+        "timeout_s",
     )
     guard: Guard
     path: str
@@ -66,7 +66,7 @@ class Call(Generic[T]):
     target: Target | None
     ticket: int
     began: float
-    bound_s: float
+    timeout_s: float
     blames: bool  # whether a timeout counts against the target
     future: asyncio.Future[T]
     cancel_bound: Cancel | None
@@ -75,7 +75,7 @@ class Call(Generic[T]):
         future = self.future
         if not future.done():
             future.set_exception(
-                DeadlineExceeded(f"{self.path} {self.name}: no response in {self.bound_s:.3g} s")
+                DeadlineExceeded(f"{self.path} {self.name}: no response in {self.timeout_s:.3g} s")
             )
 
     def fail(self, error: HoldfastError) -> None:
@@ -130,7 +130,7 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
     made: Callable[[tuple[bytes, ...]], T]
     stand_in: Callable[[Outcome], bytes] | None
     began: float
-    bound_s: float
+    timeout_s: float
     blames: bool  # whether a timeout counts against the target
     late_s: float
     future: asyncio.Future[T]
@@ -169,7 +169,7 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
             self.cancel_late = guard.bounds.add(now + self.late_s, self.deliver)
 
     def expire(self) -> None:
-        text = f"{self.path} {self.name}: no response in {self.bound_s:.3g} s"
+        text = f"{self.path} {self.name}: no response in {self.timeout_s:.3g} s"
         for index in tuple(self.sent):
             self.answered(index, DeadlineExceeded(text))
 

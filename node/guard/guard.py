@@ -182,7 +182,7 @@ class Guard:
         call.target = target
         call.ticket = ticket
         call.began = now
-        call.bound_s = bound
+        call.timeout_s = bound
         call.blames = bound >= BLAME_SHARE * policy.attempt_s
         call.future = future
         row.running += 1

@@ -75,8 +75,8 @@ class KeyLocks:
         self._owner_count += 1
         owner = Owner(self._cluster.me, self._incarnation, self._owner_count)
         resources = (resource,)
-        bound_s = min(LOCK_ATTEMPT_S, deadline - self._clock.monotonic())
-        acquire = Acquire(resources, LockMode.WRITE, owner, bound_s)
+        timeout_s = min(LOCK_ATTEMPT_S, deadline - self._clock.monotonic())
+        acquire = Acquire(resources, LockMode.WRITE, owner, timeout_s)
         return encode_lock(acquire), encode_lock(Release(resources, owner))
 
     # ---- lock and highest epochs --------------------------------------------------------------------------

@@ -123,8 +123,8 @@ class LatencyTracker:
         by_node = self._answers[work]
         typical_s = statistics.median_low(usual.values())
         slowest = statistics.median_low(max(by_node[node].seconds) for node in usual)
-        bound_s = min(CEILINGS_S[work], max(_FLOORS_S[work], _LATE_FACTOR * slowest))
-        self._bounds_s[work][site] = bound_s
+        timeout_s = min(CEILINGS_S[work], max(_FLOORS_S[work], _LATE_FACTOR * slowest))
+        self._bounds_s[work][site] = timeout_s
         for node, usual_s in usual.items():
             answers = by_node[node]
             if answers.count - answers.evaluated < _FEWEST:

@@ -353,7 +353,7 @@ class KeyRepairer:
                 deadline=self._clock.monotonic() + BUFFER_WAIT_S,
             )
 
-    async def look(self, view: SetView, key: bytes, *, deadline: float) -> LookupResult:
+    async def find_resolved(self, view: SetView, key: bytes, *, deadline: float) -> LookupResult:
         """Returns the resolved version from all reachable members, with its inline shards."""
         return await self._lookup.find(view, key, inline=True, everywhere=True, deadline=deadline)
 

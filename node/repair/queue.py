@@ -224,7 +224,7 @@ class RepairQueue:
         Uses the current bucket generation, because a failed DeleteBucket has fenced the older ones.
         """
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        found = await self._repairer.look(view, key, deadline=deadline)
+        found = await self._repairer.find_resolved(view, key, deadline=deadline)
         record = found.record
         if record is None:
             return

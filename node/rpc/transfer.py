@@ -104,19 +104,19 @@ class _Transfer:
             raise
         return stream
 
-    async def _bounded(self, step: Awaitable[T], bound_s: float) -> T:
-        """Awaits one step of the transfer for at most `bound_s`, and never past the deadline."""
+    async def _bounded(self, step: Awaitable[T], timeout_s: float) -> T:
+        """Awaits one step of the transfer for at most `timeout_s`, and never past the deadline."""
         clock = self._streams.clock
         left_s = self._deadline - clock.monotonic()
-        timeout = asyncio.timeout(max(0.0, min(bound_s, left_s)))
+        timeout = asyncio.timeout(max(0.0, min(timeout_s, left_s)))
         try:
             async with timeout:
                 result = await step
         except TimeoutError:
-            if left_s <= bound_s:
+            if left_s <= timeout_s:
                 raise DeadlineExceeded(f"{self.peer}: {self.name} reached its deadline") from None
             raise TargetFailed(
-                f"{self.peer}: {self.name} made no progress for {bound_s:.3g} s"
+                f"{self.peer}: {self.name} made no progress for {timeout_s:.3g} s"
             ) from None
         except TargetFailed as error:
             if self._failed is not None:

@@ -458,7 +458,7 @@ class StatusExchange:
             raise ClientError(
                 f"{drive.path} cannot be accepted with its current contents: {error}"
             ) from error
-        node.gate.look(drive.drive_id)
+        node.gate.check_now(drive.drive_id)
         return True
 
 

@@ -31,7 +31,7 @@ class AckRecord:
         self.acknowledged = 0  # sequence number of the last write that this process acknowledged
         self._lock = threading.Lock()
 
-    def meet(self, drive_id: bytes, *, empty: bool) -> None:
+    def bind_to_drive(self, drive_id: bytes, *, empty: bool) -> None:
         """Clears the record if it belongs to another drive, or if this drive is legitimately `empty`."""
         if empty or _DRIVE.unpack_from(self._memory)[0] != drive_id:
             self._memory[:] = bytes(BYTES)

@@ -268,7 +268,7 @@ class FreeSpace:
         self._next = time.monotonic() + self._EVERY_S
         return self.total_bytes, self._free
 
-    def tight(self) -> bool:
+    def is_low(self) -> bool:
         """Returns whether space is so low that unreferenced files should be deleted immediately."""
         if time.monotonic() >= self._next:
             self.refresh()

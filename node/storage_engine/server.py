@@ -224,7 +224,7 @@ class Server:
             accept_rollback(engine, op.watermarks)
         finally:
             engine.close()
-        self._ack_record.meet(NO_DRIVE, empty=True)  # clear the acknowledgement record too
+        self._ack_record.bind_to_drive(NO_DRIVE, empty=True)  # clear the acknowledgement record too
         self._closed = DriveError(DriveFault.UNFORMATTED)
         self.try_open()
         if self.store is None:

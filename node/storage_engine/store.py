@@ -94,14 +94,14 @@ class Store:
         self._directory = _lock(options.path)
         catalog = os.path.join(options.path, layout.CATALOG)
         try:
-            there = Engine.there(catalog)
+            there = Engine.exists(catalog)
             if not fresh and not there:
                 # A new catalog under the same drive id would have lost every promise.
                 raise DriveError(
                     DriveFault.CORRUPT,
                     "its catalog is missing: restore it, or rebuild the drive with `holdfast drive rebuild`",
                 )
-            ack_record.meet(drive_id, empty=not there)
+            ack_record.bind_to_drive(drive_id, empty=not there)
             self._space = layout.FreeSpace(options.path, options.reserve)
             self._ballast = Ballast(catalog, self._space)
             self._ballast.balance()
@@ -280,7 +280,7 @@ class Store:
         return drive_ops.Done(), False
 
     def _free_space_if_tight(self) -> None:
-        if self._space.tight():
+        if self._space.is_low():
             for data_id in self._unlinks.due(all_of_them=True):
                 self.files.unlink(data_id)
 

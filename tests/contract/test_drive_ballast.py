@@ -41,13 +41,13 @@ def test_ballast_is_released_in_parts_and_regrown(tmp_path: Path) -> None:
     for left in (3, 2, 1, 0):
         balance(0)
         assert ballast.size_bytes == left * MIB
-    assert not ballast.give()
+    assert not ballast.shrink()
     balance(9 * MIB)  # the reserve comes first
     assert ballast.size_bytes == 0
     balance(100 * MIB)
     assert ballast.size_bytes == 4 * MIB == PARTS * MIB
     space.reserve_bytes = 0  # the operator disables the reserve
-    assert [ballast.give() for _ in range(5)] == [True] * 4 + [False]
+    assert [ballast.shrink() for _ in range(5)] == [True] * 4 + [False]
 
 
 @pytest.fixture

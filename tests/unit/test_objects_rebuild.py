@@ -88,7 +88,7 @@ def test_commit_from_before_the_replacement_is_refused() -> None:
         view = world.node(1).engine.cluster.views[0]
         held = await world.spawn(
             world.node(1).process,
-            world.node(1).engine.data_path.repairer.look(
+            world.node(1).engine.data_path.repairer.find_resolved(
                 view, key, deadline=world.clock.monotonic() + 9
             ),
         )

@@ -92,7 +92,7 @@ async def half_written(world: InProcessCluster, name: str, holders: int) -> None
     view, key = node.engine.cluster.views[0], f"bucket\0{name}".encode()
     deadline = world.clock.monotonic() + 9
     found = await world.spawn(
-        node.process, node.engine.data_path.repairer.look(view, key, deadline=deadline)
+        node.process, node.engine.data_path.repairer.find_resolved(view, key, deadline=deadline)
     )
     assert found.record is not None
     base = found.record.epoch

@@ -246,7 +246,9 @@ async def enqueue(world: InProcessCluster, key: str, missed: tuple[int, ...]) ->
     """Queues a hint that the `missed` slots lack the key's newest version."""
     engine, name = world.node(1).engine, b"bucket\0" + key.encode()
     view, deadline = engine.cluster.views[0], world.clock.monotonic() + 9
-    found = await at(world, 1, engine.data_path.repairer.look(view, name, deadline=deadline))
+    found = await at(
+        world, 1, engine.data_path.repairer.find_resolved(view, name, deadline=deadline)
+    )
     entry = drive_ops.EnqueueRepair(name, found.record.epoch, missed)
     engine.cluster.notify_slots(view, range(8), entry, deadline=deadline)
 

@@ -45,7 +45,7 @@ class Ballast:
         """Shrinks the ballast if less than one step is free, and restores it when there is enough space."""
         _, free = self._space.refresh()
         if free < self._whole // PARTS:
-            self.give()
+            self.shrink()
         elif free > self._space.reserve_bytes + self._whole and self.size_bytes < self._whole:
             self._take()
 
@@ -55,10 +55,10 @@ class Ballast:
             try:
                 return open_catalog()
             except DriveError as error:
-                if NO_SPACE not in error.detail or not self.give():
+                if NO_SPACE not in error.detail or not self.shrink():
                     raise
 
-    def give(self) -> bool:
+    def shrink(self) -> bool:
         """Shrinks the ballast by one step. Returns False if there was nothing to free."""
         held = self.size_bytes
         if not held:
@@ -81,4 +81,4 @@ class Ballast:
             finally:
                 os.close(descriptor)
         except OSError:  # out of space, or fallocate is unsupported
-            self.give()
+            self.shrink()

@@ -48,7 +48,7 @@ class Engine:
         _yield_to_clients()
 
     @staticmethod
-    def there(path: str) -> bool:
+    def exists(path: str) -> bool:
         """Returns whether a database exists at this path."""
         return os.path.exists(os.path.join(path, "CURRENT"))
 

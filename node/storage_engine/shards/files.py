@@ -334,7 +334,7 @@ class ShardFiles:
         began = time.monotonic()
         try:
             direct = stage.direct
-            if direct is not None and not self._space.tight():
+            if direct is not None and not self._space.is_low():
                 direct.allocate(op.offset + op.length)
             if direct is None or not direct.append(view, op.offset, op.arena_offset):
                 stage.leave_direct()
@@ -471,7 +471,7 @@ class ShardFiles:
         """Keeps a file that is about to be replaced in quarantine, unless space is low."""
         aside = os.path.join(self._quarantine, os.path.basename(target))
         with contextlib.suppress(OSError):  # no such file, or no hard links; the rebuild continues
-            if self._space.tight():
+            if self._space.is_low():
                 return
             with contextlib.suppress(FileNotFoundError):
                 os.unlink(aside)
