@@ -117,7 +117,7 @@ class Encrypter:
     ) -> ObjectKey | None:
         """Returns the key that the client asks for, or else the bucket. None: the object is not encrypted.
 
-        A caller that stores a body before it commits asks for a `provisional` key, and calls `with_current_master_key` afterwards.
+        To store a body before the commit, ask for a `provisional` key and call `with_current_master_key` afterwards.
         """
         wanted = wanted or default_encryption(info)
         if wanted is None:

@@ -137,7 +137,7 @@ def cluster_read(snapshot: Snapshot) -> HealthResult:
 
 
 class Health:
-    """Implements `node.s3.ports.Health`, with a new snapshot for each check."""
+    """Serves the health checks, with a new snapshot for each check."""
 
     def __init__(self, snapshot: Callable[[], Snapshot]) -> None:
         self._snapshot = snapshot

@@ -93,7 +93,7 @@ class Inbound:
         on_life: Callable[[str], None] = _ignore,
         on_refused: Callable[[str, PeerRefused], None] | None = None,
     ) -> None:
-        """`on_peer_activity(peer)` is called for every batch, and `on_refused(peer, error)` for every rejected caller."""
+        """`on_life(peer)` is called for every batch, and `on_refused(peer, error)` for every rejected caller."""
         self.me = me
         self.clock = clock
         self.rng = rng

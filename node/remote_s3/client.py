@@ -162,7 +162,7 @@ class RemoteBucket:
         request_policy: RequestPolicy | None = None,
         renewed: Callable[[RemoteTargetConfig], Awaitable[RemoteTargetConfig]] | None = None,
     ) -> None:
-        """`request_policy` is None if the caller applies its own timeouts. `with_current_credentials` returns current credentials."""
+        """`request_policy` is None if the caller applies its own timeouts. `renewed` returns current credentials."""
         self._renewed = renewed
         self._remote = remote
         self._bucket = bucket  # "" addresses the endpoint itself

@@ -1,10 +1,10 @@
 """Works through the repair queue, which lists the writes that some drives missed.
 
 The queue is stored on the drives, so it survives any failure. A commit leaves an in-doubt row, which the commit
-notification removes or turns into an entry that lists the missed slots (node.repair.in_doubt_resolver handles rows that stay
-in doubt). node.repair.work_assignment assigns entries to nodes. Objects with the fewest spare shards come first. An entry
-is removed when its slots have the version, never merely because no error occurred, and only a redundancy scan
-confirms that repair is complete (node.repair.completion_check).
+notification removes or turns into an entry that lists the missed slots (node.repair.in_doubt_resolver handles rows
+that stay in doubt). node.repair.work_assignment assigns entries to nodes. Objects with the fewest spare shards come
+first. An entry is removed when its slots have the version, never merely because no error occurred, and only a
+redundancy scan confirms that repair is complete (node.repair.completion_check).
 """
 
 from __future__ import annotations

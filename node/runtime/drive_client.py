@@ -3,7 +3,8 @@
 A process that exits is restarted with a backoff from DRIVE_RESPAWN_MIN_S to DRIVE_RESPAWN_MAX_S. A hung process is
 left running: it holds only its socket, catalog and pinned slabs, and a second one could not open the drive.
 
-Each worker has its own connection, passed to the process over a handoff socket (node.storage_engine.multi_worker_server).
+Each worker has its own connection, passed to the process over a handoff socket
+(node.storage_engine.multi_worker_server).
 """
 
 from __future__ import annotations

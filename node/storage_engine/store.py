@@ -409,7 +409,7 @@ class Store:
         )
 
     def _recheck(self) -> None:
-        """Verifies recent files after a failed sync, before the first reply (node.storage_engine.sync_failure_recovery)."""
+        """Verifies recent files after a failed sync, before the first reply (see `sync_failure_recovery`)."""
         files = filter(self._owned, self._ack_record.files_in_doubt(RECHECK_WINDOW_S))
         path_of = partial(layout.shard_file, self._options.path)
         failed = sync_failure_recovery.quarantine_corrupt(self._options.path, files, path_of)

@@ -23,7 +23,7 @@ _SERVER_ERROR = 500
 
 
 class RequestMetrics:
-    """Implements `node.s3.ports.Metrics`, and the parts of it that the other APIs use."""
+    """Records the request metrics of the S3 API and the other APIs."""
 
     def __init__(self, r: CollectorRegistry, cascades: CascadeMetrics) -> None:
         self._registry = r

@@ -46,7 +46,7 @@ class ReplicationRole:
     async def may_copy(
         self, bucket: str, key: str, record: Record, destination: str, *, deadline: float
     ) -> bool:
-        """Implements `node.object_jobs.replicator.MayCopy`."""
+        """Implements `node.object_jobs.replicator.ReplicationAuthorizer`."""
         info = await self._store.known_bucket(bucket, deadline=deadline)
         identifier = role_of(info.settings)
         if not identifier:

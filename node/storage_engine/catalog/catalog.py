@@ -1,10 +1,10 @@
 """A drive's open metadata catalog: its RocksDB database, unwritten changes and in-memory indexes.
 
-All operations from one socket read are applied in order to an overlay, which `write_pending_batch` writes as one atomic,
-numbered RocksDB batch. The syncer advances `durable` to the last batch written before its flush began. A row
-changed by a synced operation is marked with its batch number, and replies about that row wait until it is durable,
-so no reply reveals state that a power failure could undo. Commit flags, discards and queue rows are not marked,
-because they stay true even if this drive loses them.
+All operations from one socket read are applied in order to an overlay, which `write_pending_batch` writes as one
+atomic, numbered RocksDB batch. The syncer advances `durable` to the last batch written before its flush began. A row
+changed by a synced operation is marked with its batch number, and replies about that row wait until it is durable, so
+no reply reveals state that a power failure could undo. Commit flags, discards and queue rows are not marked, because
+they stay true even if this drive loses them.
 
 Only the serving thread uses this class, except for `durable` (the syncer) and `add_staged` (file threads).
 """
