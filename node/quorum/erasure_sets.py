@@ -246,7 +246,7 @@ class Cluster:
             all_lock_servers=self.lock_servers,
             lock_servers=lock_servers,
             can_lock=len(lock_servers) > len(self.lock_servers) // 2,
-            not_dead=members(self.not_offline()),
+            not_offline=members(self.not_offline()),
         )
 
     def online_members(self, view: SetView) -> list[SetMember]:
