@@ -117,7 +117,7 @@ def test_data_corrupted_in_transit_to_an_encrypting_target_is_not_transitioned(w
 
     until("MinIO refuses the digest", lambda: failed("answered 400 XAmzContentSHA256Mismatch"))
     world.proxy.drops_checksums = True
-    until("the read-back differs", lambda: failed("differs from the upload"))
+    until("the read-back differs", lambda: failed("returned data that differs"))
     assert [classes(world, bucket) for bucket in buckets.values()] == [{"STANDARD"}] * 2
 
     world.proxy.flips_uploads = False
