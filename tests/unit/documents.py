@@ -1,4 +1,4 @@
-"""What the tests of the documentation share: the files, their tables and code blocks, and what tables should say."""
+"""Parses the documentation for its tests, and generates the expected rows of its computed tables."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from node.config.sources import resolve
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCUMENTS = sorted([ROOT / "README.md", ROOT / "CHANGELOG.md", *ROOT.glob("docs/**/*.md")])
-_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)  # in a list, too
+_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)  # also when indented
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,12 +35,12 @@ def blocks(text: str) -> list[Block]:
 
 
 def prose(text: str) -> str:
-    """Without fenced blocks."""
+    """Returns the text without fenced blocks."""
     return _BLOCK.sub("", text)
 
 
 def fenced(text: str) -> str:
-    """The fenced blocks alone, as they stand."""
+    """Returns only the fenced blocks."""
     return "\n".join(match[0] for match in _BLOCK.finditer(text))
 
 
@@ -49,7 +49,7 @@ def code_spans(text: str) -> list[str]:
 
 
 def table_below(text: str, header: str) -> list[str]:
-    """The rows of the table with this header line, as they stand."""
+    """Returns the rows of the table with this header line."""
     lines = text.splitlines()
     start = lines.index(header)
     assert re.fullmatch(r"\|( --- \|)+", lines[start + 1]), f"no table below {header}"
@@ -66,13 +66,13 @@ def cells(row: str) -> list[str]:
 
 
 def anchors(text: str) -> set[str]:
-    """The anchors that headings get, as GitHub makes them."""
+    """Returns the anchors that GitHub gives the headings."""
     headings = re.findall(r"^#+ (.+)$", prose(text), re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", h.lower()).replace(" ", "-") for h in headings}
 
 
 def commands(text: str) -> Iterator[list[str]]:
-    """Every `holdfast ...` of the code blocks and code spans, as words."""
+    """Yields the words of each `holdfast` command in code blocks and code spans."""
     lines = [line for block in blocks(text) for line in block.text.splitlines()]
     for line in (*lines, *code_spans(text)):
         match = re.match(r"(?:.*\bexec node\d )?(?:\S*/bin/)?holdfast +(\S.*)", line.strip())

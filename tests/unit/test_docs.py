@@ -1,4 +1,4 @@
-"""The documentation names what exists: files, tests, commands, settings; and its computed tables are right."""
+"""The files, commands, settings and metrics that the documentation names exist, and its computed tables are current."""
 
 from __future__ import annotations
 
@@ -22,9 +22,10 @@ from tests.unit import documents
 from tests.unit.documents import DOCUMENTS, ROOT
 from tests.unit.rules import exported_names, metric_names, read_rules
 
+CLI = typer.main.get_command(app)
 EACH = pytest.mark.parametrize("path", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
 
-# Written by the tests and benchmarks themselves, or by `make run` and `make up`: not in a fresh checkout.
+# These paths are created at run time, so a fresh checkout does not have them.
 _MADE = ("var/", "test-results/", "bench-results/", ".env", ".venv")
 _FOLDERS = tuple(
     f"{entry.name}/" for entry in ROOT.iterdir() if entry.is_dir() and entry.name[0] != "."
@@ -42,7 +43,7 @@ def cells_of(name: str, header: str) -> list[list[str]]:
 
 # ---- files and links -----------------------------------------------------------------------------------
 @EACH
-def test_links_lead_somewhere(path: Path) -> None:
+def test_link_targets_exist(path: Path) -> None:
     links = re.findall(r"\]\(([^)\s]+)\)", documents.prose(text_of(path)))
     for link in links:
         if link.startswith(("http://", "https://")):
@@ -66,10 +67,10 @@ def test_files_that_are_named_exist(path: Path) -> None:
             assert re.search(rf"^(async )?def {test}\(", text_of(ROOT / name), re.MULTILINE), span
 
 
-def test_the_check_of_files_sees_them() -> None:
+def test_file_and_link_checks_find_references() -> None:
     """Guards the two tests above against finding nothing to check."""
     spans = documents.code_spans(documents.read("docs/FAILURE_MODEL.md"))
-    assert sum("::test_" in span for span in spans) > 20
+    assert sum("/test_" in span for span in spans) > 20
     assert len(re.findall(r"\]\(docs/", documents.read("README.md"))) > 10
 
 
@@ -84,8 +85,7 @@ def test_decisions_are_numbered_and_have_their_parts() -> None:
         assert len(text.splitlines()) <= 60, f"{path.name} is longer than a page"
 
 
-def test_the_packages_are_those_of_the_import_rules() -> None:
-    """Of docs/ARCHITECTURE.md, from top to bottom."""
+def test_package_table_matches_the_import_layers() -> None:
     rules = tomllib.loads(documents.read("pyproject.toml"))["tool"]["importlinter"]["contracts"]
     (layers,) = (rule["layers"] for rule in rules if rule["type"] == "layers")
     found = [name for layer in layers for name in layer.split(" | ")]
@@ -103,7 +103,7 @@ def test_the_picture_is_well_formed_and_has_a_title() -> None:
 def test_commands_exist_with_their_options(path: Path) -> None:
     for words in documents.commands(text_of(path)):
         shown = f"holdfast {' '.join(words)}"
-        command: Any = typer.main.get_command(app)
+        command: Any = CLI
         rest = list(words)
         while hasattr(command, "commands") and rest and re.fullmatch(r"[a-z]+", rest[0]):
             assert rest[0] in command.commands, f"{shown}: no command {rest[0]}"
@@ -117,7 +117,7 @@ def test_commands_exist_with_their_options(path: Path) -> None:
         assert len(rest) in (0, len(arguments)), f"{shown}: wants {len(arguments)}"
 
 
-def test_the_check_of_commands_sees_them() -> None:
+def test_command_check_finds_commands() -> None:
     seen = [" ".join(words) for words in documents.commands(documents.read("README.md"))]
     assert "user add alice" in seen and any(each.startswith("plan --nodes") for each in seen)
     seen = [" ".join(words) for words in documents.commands(documents.read("docs/DEPLOYMENT.md"))]
@@ -136,7 +136,7 @@ def test_make_targets_exist(path: Path) -> None:
 
 
 # ---- settings ------------------------------------------------------------------------------------------
-def test_the_table_of_settings_is_that_of_the_program() -> None:
+def test_settings_table_is_current() -> None:
     rows = documents.table_below(documents.read("docs/DEPLOYMENT.md"), documents.SETTINGS_HEADER)
     assert rows == documents.settings_rows()
 
@@ -149,7 +149,7 @@ def test_settings_that_are_named_exist(path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["README.md", "docs/DEPLOYMENT.md"])
-def test_the_environments_shown_are_right(name: str) -> None:
+def test_example_environments_are_valid(name: str) -> None:
     shown = [b.text for b in documents.blocks(documents.read(name)) if b.language == "env"]
     assert shown
     for text in shown:
@@ -169,24 +169,24 @@ def test_ports_are_the_defaults() -> None:
 
 
 # ---- what is computed ----------------------------------------------------------------------------------
-def test_the_table_of_geometries_is_what_the_code_says() -> None:
+def test_geometry_table_is_current() -> None:
     rows = documents.table_below(documents.read("docs/DEPLOYMENT.md"), documents.GEOMETRIES_HEADER)
     assert rows == documents.geometry_rows()
 
 
-def test_the_compatibility_table_is_that_of_the_program() -> None:
+def test_compatibility_pages_are_current() -> None:
     assert documents.read("docs/S3_COMPATIBILITY.md") == compatibility.document(), "run `make docs`"
     written = documents.read("docs/IAM_COMPATIBILITY.md")
     assert written == query_compatibility.document(), "run `make docs`"
 
 
-def test_what_is_said_to_answer_501_does() -> None:
-    said = documents.read("README.md").partition("answered with 501:**")[2].partition("\n-")[0]
-    names = set(re.findall(r"`(\w+)`", said))
+def test_operations_listed_as_unimplemented_are_unimplemented() -> None:
+    listed = documents.read("README.md").partition("(status 501):**")[2].partition("\n-")[0]
+    names = set(re.findall(r"`(\w+)`", listed))
     assert names and names <= {row.name for row in UNSUPPORTED}
 
 
-def test_bounds_are_those_of_the_program() -> None:
+def test_timeout_table_is_current() -> None:
     rows = cells_of("docs/FAILURE_MODEL.md", "| what | name | value |")
     assert len(rows) > 15
     for _, name, value in rows:

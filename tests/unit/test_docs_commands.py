@@ -1,4 +1,4 @@
-"""Whoever pastes a line of the docs meets no "no such option": each is read by the program that it is for."""
+"""Every command in the documentation is accepted by its program."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from tests.fakes.s3_server import ROOT_SECRET, FakeSettings, S3TestServer, liste
 from tests.unit import documents
 from tests.unit.documents import DOCUMENTS, ROOT, Block
 
-# These need no cluster, and are carried out.
+# These commands need no cluster, so they are really run.
 OFFLINE = ("plan", "export", "chaos list", "chaos validate")
-# `aws s3` is the AWS CLI's own; botocore has no model of it.
+# botocore has no model of `aws s3`, which belongs to the AWS CLI.
 AWS_S3 = {
     "mb": set(),
     "cp": set(),
@@ -40,7 +40,7 @@ def blocks(language: str) -> list[Block]:
 
 
 def lines(text: str) -> Iterator[list[str]]:
-    """The words of each command, as a shell reads them."""
+    """Yields the words of each command, split as a shell would."""
     line = ""
     for piece in text.splitlines():
         line += piece.removesuffix("\\") + "\n"
@@ -48,7 +48,7 @@ def lines(text: str) -> Iterator[list[str]]:
         reader.whitespace_split = True
         try:
             words = list(reader)
-        except ValueError:  # a quotation that goes on
+        except ValueError:  # the quoted string continues on the next line
             continue
         if not piece.endswith("\\"):
             line = ""
@@ -56,7 +56,7 @@ def lines(text: str) -> Iterator[list[str]]:
 
 
 def commands(program: str) -> list[list[str]]:
-    """What stands behind this program's name, up to a pipe, on every line of the docs that calls it."""
+    """Returns the arguments, up to a pipe, of every documented call of the program."""
     found = []
     for block in blocks(""):
         for words in lines(block.text):
@@ -68,7 +68,7 @@ def commands(program: str) -> list[list[str]]:
     return found
 
 
-def test_every_holdfast_line_is_understood(
+def test_documented_holdfast_commands_parse(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def empty(command: Any, name: str) -> None:
@@ -82,15 +82,14 @@ def test_every_holdfast_line_is_understood(
     Path("my-scenario.toml").write_text(scenario.text)
     found = commands("holdfast")
     assert len(found) > 50
+    command_line: Any = typer.main.get_command(app)
+    empty(command_line, "")
     for words in found:
-        command_line: Any = typer.main.get_command(app)
-        empty(command_line, "")
         assert not command_line.main(words, "holdfast", standalone_mode=False), words
     assert "8+8" in capsys.readouterr().out  # of `holdfast plan`
 
 
-def test_every_command_that_a_message_names_is_there() -> None:
-    """In backquotes, in the texts of the program: what an operator is told to run."""
+def test_commands_named_in_messages_exist() -> None:
     group, checked = typer.main.get_command(app), 0
     for path in (ROOT / "node").rglob("*.py"):
         for words in re.findall(r"`holdfast ((?:[a-z]+ ?)+)", path.read_text()):
@@ -104,7 +103,7 @@ def test_every_command_that_a_message_names_is_there() -> None:
     assert checked > 20
 
 
-def test_every_make_line_has_its_target_and_variables() -> None:
+def test_documented_make_targets_and_variables_exist() -> None:
     makefile = (ROOT / "Makefile").read_text()
     found = commands("make")
     assert len(found) > 10
@@ -115,7 +114,7 @@ def test_every_make_line_has_its_target_and_variables() -> None:
         subprocess.run(["make", "--dry-run", *words], cwd=ROOT, capture_output=True, check=True)
 
 
-def test_every_aws_line_is_one_of_the_aws_cli() -> None:
+def test_documented_aws_commands_are_valid() -> None:
     found = commands("aws")
     assert len(found) > 5
     for service, command, *rest in found:
@@ -134,7 +133,7 @@ def test_every_aws_line_is_one_of_the_aws_cli() -> None:
         assert not report.has_errors(), report.generate_report()
 
 
-def test_every_python_module_line_names_a_module_with_these_options() -> None:
+def test_documented_python_modules_and_options_exist() -> None:
     found = commands("python")
     assert found
     for flag, module, *rest in found:
