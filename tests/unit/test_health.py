@@ -10,7 +10,6 @@ import pytest
 
 from node.observe import health
 from node.observe.health import Health, SetLayout, Snapshot, set_health
-from node.s3 import ports
 from node.status.health import snapshot
 
 NODES = ("n1:9002", "n2:9002", "n3:9002", "n4:9002")
@@ -159,7 +158,7 @@ def test_a_snapshot_without_its_own_node_is_refused() -> None:
 
 def test_each_health_request_takes_a_new_snapshot() -> None:
     down = [0]
-    found: ports.Health = Health(lambda: snap(down[0]))
+    found = Health(lambda: snap(down[0]))
     assert found.ready_write()[0] and found.cluster(True)[0]
     down[0] = 2
     assert not found.ready_write()[0] and found.ready()[0] and found.cluster_read()[0]
