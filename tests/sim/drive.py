@@ -109,7 +109,7 @@ class SimEngine:
         self.scan, self.cursor, self.keys_estimate = log.scan, log.cursor, log.keys_estimate
 
     @staticmethod
-    def there(path: str) -> bool:
+    def exists(path: str) -> bool:
         return "catalog" in _here().drive_at(posixpath.dirname(path)).disk.root.names
 
     def write(self, rows: Any, shards: Any) -> None:
