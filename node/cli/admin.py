@@ -111,7 +111,7 @@ def _account_add(
 
 
 def _account_remove(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
-    """Remove an account that has no users. Its buckets are kept."""
+    """Remove an account that has no users, groups, roles or policies. Its buckets are kept."""
     call_api("DELETE", f"/accounts/{_quote_segment(name)}", endpoint=endpoint, console=console)
     typer.echo(f"removed account {name}")
 
@@ -271,7 +271,9 @@ def _locks_release(resource: str, endpoint: Endpoint = None, console: ConsoleOpt
 
 
 def _drive_accept(
-    drive: Annotated[str, typer.Argument(metavar="NODE:PATH", help="node2:9002:/data/disk3")],
+    drive: Annotated[
+        str, typer.Argument(metavar="NODE:PATH", help="Such as node2:9002/data/disk3.")
+    ],
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
@@ -283,7 +285,9 @@ def _drive_accept(
 
 
 def _drive_rebuild(
-    drive: Annotated[str, typer.Argument(metavar="NODE:PATH", help="node2:9002:/data/disk3")],
+    drive: Annotated[
+        str, typer.Argument(metavar="NODE:PATH", help="Such as node2:9002/data/disk3.")
+    ],
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:

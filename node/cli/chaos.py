@@ -79,7 +79,7 @@ def run(
     ],
     against: Annotated[
         TestEnvironment,
-        typer.Option(help="dev: processes on loopback. lab: the power-off laboratory (root)."),
+        typer.Option(help="dev: loopback. lab: power-off laboratory (root). compose: `make up`."),
     ] = TestEnvironment.DEV,
     directory: Annotated[
         Path | None,

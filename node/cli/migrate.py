@@ -21,7 +21,7 @@ MIGRATION_STALL_TIMEOUT_S = 120.0  # the command gives up on a task that is bloc
 
 Bucket = Annotated[str, typer.Argument(help="Bucket in this cluster.")]
 Source = Annotated[
-    str, typer.Argument(help="Name of the endpoint in HOLDFAST_REPLICATION_TARGETS.")
+    str, typer.Argument(help="Name of the remote target in HOLDFAST_REPLICATION_TARGETS.")
 ]
 Buckets = Annotated[list[str] | None, typer.Argument(help="Source buckets. Default: all.")]
 Into = Annotated[
@@ -281,7 +281,7 @@ def verify(
     source: Annotated[
         str,
         typer.Option(
-            metavar="NAME[/BUCKET]", help="The source of a bucket whose migration has ended."
+            metavar="NAME[/BUCKET]", help="The remote target to compare with, after `finish`."
         ),
     ] = "",
     endpoint: Endpoint = None,

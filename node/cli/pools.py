@@ -47,7 +47,7 @@ def _add(
     endpoint: Endpoint = None,
     console: ConsoleOption = None,
 ) -> None:
-    """Add the new pool in HOLDFAST_VOLUMES. Its share of the objects moves to it in the background."""
+    """Activate the pool that you appended to HOLDFAST_VOLUMES. Objects move to it in the background."""
     before = call_api("GET", "/pools", endpoint=endpoint, console=console)
     _check_tolerance(before.get("pools", []), parity, weaker=weaker)
     answer = call_api("POST", "/pools", {"parity": parity}, endpoint=endpoint, console=console)
