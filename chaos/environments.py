@@ -1,4 +1,4 @@
-"""Starts a test cluster of four nodes with four drives each, in the laboratory or (without root) on loopback.
+"""Starts a test cluster of four nodes with four drives each, in network namespaces or (without root) on loopback.
 
 Both environments can power nodes off and on. Reports print each one's `description`, which states its limitations.
 """

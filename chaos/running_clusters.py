@@ -1,4 +1,4 @@
-"""Injects faults into a `holdfast dev` or Docker Compose cluster that is already running and has opted in."""
+"""Injects faults into an already running `holdfast dev` or Docker Compose cluster that allows fault injection."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Computes how an object is split into stripes, rows, blocks and frames.
+"""Computes how an object is split into stripes, and the size and offset of each block in its shard files.
 
 An object is split into stripes of `stripe_data_bytes`; the last may be shorter. A stripe's data fills its k rows in
 order, so intact data rows can be sent without reassembly. Row r of stripe i is the payload of block i of shard r.

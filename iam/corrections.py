@@ -1,4 +1,4 @@
-"""Replaces the policies that an earlier version imported with the wrong meaning, and changes nothing else."""
+"""Corrects the policies that an earlier Holdfast version mistranslated when it imported them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reproduces how versions below feature level 4 stored MinIO's policies, so that those can be recognized.
+"""Reproduces the old translation of MinIO policies (before feature level 4), to detect policies that still use it.
 
 They stored AWS policies, which grant different permissions than the originals. This form is no longer written.
 """

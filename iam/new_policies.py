@@ -1,4 +1,4 @@
-"""Extra validation for new policies: rejects a Deny whose condition can never be true here.
+"""Validates new policies more strictly: rejects a Deny whose condition can never be true in Holdfast.
 
 Policies that are already stored still load and keep their meaning.
 """

@@ -1,4 +1,4 @@
-"""One attempt to acquire a lock: a direct round and, if the lock is taken, a queued round.
+"""Makes one attempt to acquire a lock: first without waiting and then, if the lock is held, in the wait queues.
 
 Grants of an abandoned round, including those that arrive later, are released in the background, whether the round
 timed out, lost, was cancelled or was released normally. Responses are delivered by callbacks to preserve their

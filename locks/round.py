@@ -1,4 +1,4 @@
-"""The client's state machine for one quorum round: which servers to ask, when it is won, and what to release.
+"""Tracks one lock request to a quorum of servers: which to ask, whether enough granted it, and what to release.
 
 A *direct* round asks all servers concurrently, without queuing. It is won when a quorum has granted and lost when a
 quorum becomes impossible. Two direct rounds that collide may both lose but never wait for each other: each releases

@@ -1,4 +1,4 @@
-"""Creates the laboratory's virtual drives (ext4 on a loop device served by vdisk.py) and injects drive faults."""
+"""Creates virtual drives (ext4 on a loop device served by vdisk.py) and injects drive faults."""
 
 from __future__ import annotations
 

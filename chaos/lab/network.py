@@ -1,4 +1,4 @@
-"""Builds the laboratory's network (one namespace per host, one bridge) and injects network faults.
+"""Builds a virtual network (one namespace per host, one bridge) and injects network faults.
 
 The bridge has its own namespace, so the root namespace is unchanged and no traffic can leave the laboratory.
 """

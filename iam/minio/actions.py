@@ -1,4 +1,4 @@
-"""The names of MinIO's actions, and the actions of Holdfast that correspond to its administration actions."""
+"""Lists MinIO's policy actions and maps its admin actions to their Holdfast equivalents."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The engine: a node's components that need the cluster topology (locks, object store, identities, jobs).
+"""Groups a node's components that need the cluster topology: locks, the object store, identities and jobs.
 
 node.app.compose builds it after cluster bootstrap. It opens no port and does not read the environment.
 """

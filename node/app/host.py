@@ -1,4 +1,4 @@
-"""The parts of a node that exist before cluster bootstrap and that the engine is built on."""
+"""Declares the parts of a node that exist before cluster bootstrap, which node.app.engine depends on."""
 
 from __future__ import annotations
 

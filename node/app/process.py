@@ -1,4 +1,4 @@
-"""The main process of a node: signal handling, restarts under a new incarnation, and exit."""
+"""Runs a node's main process: handles signals, restarts the node with a new incarnation number, and exits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A worker: one of several processes of a node that serve S3 clients. node.app.workers is the main process's side.
+"""Implements a worker process, which serves S3 clients. The main process manages it through node.app.workers.
 
 A worker is built like a node and acts as one in the commit protocol: it coordinates its clients' requests over its
 own connections to the peers and the local drives. It manages no drive processes, accepts no peer requests and runs

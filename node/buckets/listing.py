@@ -1,4 +1,4 @@
-"""Lists a bucket's keys by merging ordered scans of R drives of every erasure set.
+"""Lists a bucket's keys by merging ordered scans from a read quorum of drives in every erasure set.
 
 Every acknowledged write is on at least one of any R drives of its set, so a key's newest entry among them is
 current if it is committed. An in-doubt entry is looked up as by a read. If too few drives respond, the listing

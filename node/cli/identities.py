@@ -1,4 +1,4 @@
-"""`holdfast iam`: imports the identities of another server, and corrects what an earlier version imported."""
+"""`holdfast iam`: imports another server's identities, and corrects policies that earlier imports mistranslated."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tracks which peers are online: exchanges heartbeats, runs a failure detector per peer and acts on its verdicts.
+"""Tracks which peers are online by exchanging heartbeats and running a failure detector for each peer.
 
 A dedicated thread sends each peer a heartbeat every half second, with this node's incarnation, its event loop lag,
 the time since it last saw that peer and its published values. The peer responds with its own heartbeat, so both

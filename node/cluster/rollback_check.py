@@ -1,4 +1,4 @@
-"""Detects rolled-back drives at startup, by comparing each drive's watermark with what other nodes remember.
+"""Detects drives that lost acknowledged writes, by comparing their last write numbers with peers' at startup.
 
 A drive's watermark is the number of the last write that it acknowledged (node.storage_engine.catalog.watermarks).
 Nodes that share an erasure set exchange the watermarks of all its drives whenever they advance, and store them on

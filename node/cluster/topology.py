@@ -1,4 +1,4 @@
-"""Derives the cluster's nodes, erasure sets and key placement from the drive format."""
+"""Derives the cluster's nodes, erasure sets and key placement from format.json."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Classifies drives at startup as ours, empty, foreign or unresponsive. Does no I/O.
+"""Classifies drives at startup as members of this cluster, empty, foreign or unresponsive, without doing I/O.
 
 A foreign drive, or one in the wrong slot, is never written to. One bad drive does not prevent the node from
 starting, but a conflict between the drives and the configuration does (FormatError).

@@ -1,4 +1,4 @@
-"""Tracks calls in flight for the guard: single calls, and call groups sent to several targets concurrently.
+"""Tracks outstanding calls: single calls, and groups of calls that are sent to several targets concurrently.
 
 A call group sends one operation to several local drives, with one future and one timeout. Each drive is admitted
 and evaluated separately. Once half have responded, the rest get `late_s` more, and then the available responses are

@@ -1,4 +1,4 @@
-"""The guard's runtime state for each target and each policy."""
+"""Holds the runtime state that the guard keeps for each call target (such as a peer or drive) and call policy."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeps this node's in-memory replica of the IAM directory (users, keys and policies) up to date, and changes it.
+"""Keeps this node's in-memory replica of the IAM directory (users, keys, policies) current, and commits changes.
 
 The directory is one system document, read and replaced by quorum, and has that document's version.
 

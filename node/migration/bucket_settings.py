@@ -1,4 +1,4 @@
-"""Reads the settings of a bucket at the source and turns them into the settings of the bucket here.
+"""Reads a source bucket's settings and converts them into settings for the destination bucket.
 
 The settings are applied to a draft, with the caller's permissions, so every loss is known before a bucket exists.
 """

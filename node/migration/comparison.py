@@ -1,4 +1,4 @@
-"""Compares a version at the source with its copy here, attribute by attribute. No I/O."""
+"""Compares the attributes of a source object version with those of its migrated copy, without doing I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Implements `holdfast migrate back`: applies client changes to the source and reports those that it cannot apply."""
+"""Implements `holdfast migrate back`: copies client writes back to the source and reports those it cannot apply."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The second check of `migrate verify`: lists the source independently and looks up each entry in this cluster.
+"""Checks for `migrate verify` that every entry of an independent listing of the source exists in this cluster.
 
 A fault in the listing that drives the copy would hide the same versions from a comparison that used it too. This
 module therefore shares no listing code with the copy: it sends other requests, starts at the beginning of the

@@ -1,4 +1,4 @@
-"""Writes versions from the source into local buckets, keeping their times and order, without overwriting clients.
+"""Writes source versions into local buckets, keeping their timestamps and order and never replacing client writes.
 
 In a versioned bucket, the id of a version determines its position (node.objects.versions). In an unversioned
 bucket, a copy is written only if no client has written the key. To detect client deletes too, `hide` leaves a

@@ -1,4 +1,4 @@
-"""Gives each process of a node its own range of lock owner numbers, because they all share the node's name."""
+"""Gives each process of a node its own range of lock owner IDs, because the processes share the node's name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shares each key's latest write epoch among a node's processes, so that their writes can skip a read round."""
+"""Shares each key's latest write sequence number (epoch) among a node's processes, so writes can skip a read."""
 
 from __future__ import annotations
 
