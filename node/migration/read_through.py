@@ -1,4 +1,4 @@
-"""The clients' view of a migrating bucket: a version that has not been copied yet is fetched on demand.
+"""Serves reads of a migrating bucket by fetching versions that are not copied yet from the source on demand.
 
 Every request goes to this cluster first, so other buckets and copied objects cost nothing extra. If the key or
 version is missing, it is copied from the source and the request is retried; a large one is streamed from the source

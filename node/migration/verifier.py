@@ -1,4 +1,4 @@
-"""`holdfast migrate verify` for one key: compares each version at the source with its copy here."""
+"""Implements `holdfast migrate verify` for one key: compares each source version with its local copy."""
 
 from __future__ import annotations
 

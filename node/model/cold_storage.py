@@ -1,4 +1,4 @@
-"""How an object's record represents cold storage, where the data is stored at a remote target.
+"""Defines how an object's metadata record shows that its data is in cold storage at a remote target.
 
 The record keeps all metadata that clients see. Its parts, which name shard files, move into an annotation together
 with the remote location, so that no job searches for shards that are gone. `with_original_parts` puts them back. A

@@ -1,4 +1,4 @@
-"""Preconditions of reads and writes: those of RFC 9110 as S3 applies them, and internal ones."""
+"""Evaluates the preconditions of reads and writes: HTTP conditional headers (RFC 9110) and internal checks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Delivers queued events from the outboxes of all nodes to their targets, in write order for each key.
+"""Delivers events from the persistent queues (outboxes) of all nodes to their targets, in write order per key.
 
 The node in charge (the first online node) polls all outboxes. It sends an event on the second poll that finds it,
 because by then it has also seen every event that was acknowledged before that write began, on any node. Events of

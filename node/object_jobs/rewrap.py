@@ -1,4 +1,4 @@
-"""Rewraps the keys of objects with the newest version of a Vault key, and counts the versions in use.
+"""Re-encrypts the data keys of objects with the newest version of a Vault key, and counts the versions in use.
 
 Only records change. Data, ETags, version ids and modification times stay, so locked versions and cold objects are
 rewrapped too, and no event or replication follows. The caller drives a pass over all buckets step by step. The

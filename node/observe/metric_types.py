@@ -1,4 +1,4 @@
-"""Lock-free counters, gauges and histograms for prometheus_client, in which an observation is a plain addition.
+"""Provides lock-free counters, gauges and histograms for prometheus_client that are cheap to update.
 
 Only the event loop's thread writes and scrapes them. The library's own types take a lock for each update, which is
 too slow for the request path, and they read the clock, which a simulation must not do.

@@ -1,4 +1,4 @@
-"""The register: the model-checked state machine that a drive keeps for each key in the commit protocol.
+"""Defines the register, the model-checked state machine that a drive keeps per key in the commit protocol.
 
 A register has `highest`, the highest epoch accepted or promised, which never decreases, and the accepted entries
 from the newest committed one upward. For a key without entries, the drive's `floor` is a lower limit on `highest`.

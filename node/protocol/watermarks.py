@@ -1,4 +1,4 @@
-"""A table of watermarks: the last write that each drive acknowledged, for its most recent incarnations.
+"""Tracks each drive's last acknowledged write (its watermark), which is used to detect lost writes.
 
 A rolled-back drive resumes from a lower sequence number and may pass the old one, so each incarnation is tracked
 separately.

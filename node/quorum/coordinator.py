@@ -1,4 +1,4 @@
-"""Coordinates a write: locks the key, reads its highest epochs, commits the record and notifies the drives.
+"""Coordinates a write: locks the key, reads its write sequence number (epoch), commits and notifies the drives.
 
 One round takes the lock and reads the highest epochs (PREPARE) and one commits (COMMIT). The client is then
 acknowledged, and a one-way message marks the write committed and releases the lock (FINISH). If W drives vote yes,

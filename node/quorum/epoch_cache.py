@@ -1,4 +1,4 @@
-"""Caches the latest write epoch of each key, so that a write can skip its read round.
+"""Caches each key's latest write sequence number (epoch), so that a write need not read it from the drives.
 
 A drive accepts a commit only if its highest epoch is not above the commit's base. Any highest epoch that was once
 read is therefore a safe base: if the key was written since, the drives refuse, the attempt is dead and the write

@@ -1,4 +1,4 @@
-"""Works through the repair queue, which lists the writes that some drives missed.
+"""Processes the repair queue, which lists the writes that some drives missed.
 
 The queue is stored on the drives, so it survives any failure. A commit leaves an in-doubt row, which the commit
 notification removes or turns into an entry that lists the missed slots (node.repair.in_doubt_resolver handles rows

@@ -1,4 +1,4 @@
-"""Rebuilds drives that have lost acknowledged writes, if the other drives of their erasure set allow it.
+"""Rebuilds drives that have lost acknowledged writes, if a read quorum of healthy drives remains.
 
 A rolled-back drive stops responding (node.storage_engine.catalog.watermarks). Its data is stale but not lost: the
 rebuild reuses every shard file that is still valid and reconstructs the rest (node.repair.rebuild). The rebuild

@@ -1,4 +1,4 @@
-"""Garbage-collects tombstones once every drive of their erasure set has them committed, with no older version.
+"""Deletes a tombstone once every drive of its erasure set has committed it and holds no older version.
 
 The model-checked rule: tombstone T may be dropped when every drive of the set either has T marked committed and
 synced, with nothing older, or holds nothing and has a floor at or above T (as does a drive that already dropped T).

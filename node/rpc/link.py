@@ -1,4 +1,4 @@
-"""A persistent connection to one peer on one lane, which batches calls and reconnects automatically.
+"""Maintains a connection to one peer for one traffic class (lane), with call batching and automatic reconnects.
 
 After the handshake, a reader task and a writer task share one bidirectional stream. The writer sends everything
 queued while its last batch was in flight, so batches grow with load and a single call is not delayed. A call has no

@@ -1,4 +1,4 @@
-"""The RPC methods between nodes, and the lane that each one uses."""
+"""Defines the RPC methods between nodes and the traffic class (lane) of each."""
 
 from __future__ import annotations
 

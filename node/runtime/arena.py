@@ -1,4 +1,4 @@
-"""Allocates the node's stripe buffers as page-aligned slabs of one shared-memory file.
+"""Allocates the node's erasure coding buffers as page-aligned slabs of one shared-memory file.
 
 The drive processes map the same memfd, so bulk data is never copied through a socket. First-fit allocation from the
 lowest offset touches few pages, and adjacent free ranges are merged. When memory runs out, callers wait in a

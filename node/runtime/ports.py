@@ -1,4 +1,4 @@
-"""Interfaces to the clock, randomness, threads, drives and network, which the simulation replaces."""
+"""Defines the interfaces to the clock, randomness, threads, drives and network, which simulation tests replace."""
 
 from __future__ import annotations
 

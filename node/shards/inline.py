@@ -1,4 +1,4 @@
-"""Reads inline objects, whose shards arrive with the lookup of their record."""
+"""Reads small objects, whose shards are stored inline with their metadata and returned by the metadata lookup."""
 
 from __future__ import annotations
 

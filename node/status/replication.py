@@ -1,4 +1,4 @@
-"""Builds a bucket's replication status. Any node can, because it reads the shared queues and resync state."""
+"""Builds a bucket's replication status from the cluster-wide queues and resync state, on any node."""
 
 from __future__ import annotations
 

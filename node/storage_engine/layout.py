@@ -1,4 +1,4 @@
-"""The drive's directory: format.json, the copy of the IAM data, the health check file and free space."""
+"""Manages a drive's directory: format.json, the copy of the IAM data, the health check file and free space."""
 
 from __future__ import annotations
 

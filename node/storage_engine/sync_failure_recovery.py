@@ -1,4 +1,4 @@
-"""Verifies a drive against its device after a failed sync, before it serves again.
+"""Verifies a drive's data on disk after a failed sync, before the drive serves requests again.
 
 After a failed sync, unwritten pages may appear clean in the page cache. Files are therefore synced again and
 evicted before they are read. Catalog rows are verified by their checksums, and the AckRecord shows whether any

@@ -1,4 +1,4 @@
-"""Executes the commit protocol's drive operations by applying register transitions to the catalog.
+"""Executes the commit protocol's drive operations by updating each key's state machine (register) in the catalog.
 
 Each handler returns (reply, wait). If `wait` is set, the reply is sent only after a flush that began after this
 batch was written. Every step that can fail comes before the first row change.

@@ -1,4 +1,4 @@
-"""The drive's part of the scrub: verifies metadata and inline shards, and lists the shard files to verify.
+"""Scrubs a drive's catalog: verifies metadata and inline shards, and lists the shard files to verify.
 
 Pages are limited by key count and inline bytes, so that client operations are not delayed for long. A corrupt row
 is reported by its key. Every stored version is checked, not only the newest.

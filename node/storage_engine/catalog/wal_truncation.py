@@ -1,4 +1,4 @@
-"""Truncates the tail of a RocksDB log that never reached the device.
+"""Truncates the end of a RocksDB write-ahead log if it was never written to disk.
 
 After a failed write, ext4 may keep a file's length without allocating its last blocks and return EIO for them, so
 RocksDB cannot open. A power failure would have lost those bytes too. Allocated but unreadable bytes are never

@@ -1,4 +1,4 @@
-"""The drive's part of the rollback check: stores other drives' watermarks and validates its own.
+"""Detects lost writes on a drive by checking its last acknowledged write (watermark), and stores those of others.
 
 A drive's watermark is the RocksDB sequence number of its last acknowledged write, and the other nodes of its set
 store it. A catalog with a damaged log, or one restored from a backup, opens without error but lacks writes. So

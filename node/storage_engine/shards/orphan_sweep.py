@@ -1,4 +1,4 @@
-"""Quarantines shard files that the catalog does not know, after an unclean shutdown.
+"""Quarantines shard files that the catalog does not reference, after an unclean shutdown.
 
 They are kept for DRIVE_QUARANTINE_KEEP_S. Only unfinished rebuilds (".new") are deleted immediately.
 """
