@@ -22,10 +22,6 @@ CLOCK = SystemClock()
 RNG = SystemRng()
 
 
-def no_beat(_beat: bytes) -> bytes:
-    return b""
-
-
 @dataclass(slots=True, kw_only=True)
 class Callee:
     """A listening node, named after the port that it binds."""
@@ -46,7 +42,7 @@ class Callee:
             assert self.inbound is not None
             await self.inbound.accept(kind, stream)  # type: ignore[arg-type]
 
-        self.server = GrpcServer(accept, no_beat)
+        self.server = GrpcServer(accept, lambda _heartbeat: b"")
         bound = await self.server.start("127.0.0.1", port)
         self.name = f"127.0.0.1:{bound}"
         self.inbound = Inbound(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -16,7 +16,6 @@ from node.drives.format import Format, decode_format
 from node.errors import DriveFailed, HoldfastError
 from tests.fakes.virtual_time import SeededRng
 
-T = TypeVar("T")
 VOLUMES = "node{1...4}:9002/data/disk{1...4}"
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from iam.sigv4 import RequestParts, sign_headers
 from node.buckets.system_documents import Document, DocumentConflict
@@ -17,8 +16,6 @@ from node.identity.replica import DirectoryReplica, confirms_version, encode_ann
 from node.identity.service import Identity
 from node.runtime.ports import Clock
 from tests.fakes.virtual_time import LoopClock, SeededRng
-
-T = TypeVar("T")
 
 ROOT_USER, ROOT_PASSWORD, REGION = "root-user", "root-password", "us-east-1"
 CLUSTER_ID = b"cluster-id-0123"
@@ -143,7 +140,8 @@ class Node:
 
     @property
     def unreachable(self) -> set[str]:
-        return self.world.unreachable_from(self.name)
+        offline = self.world.offline
+        return set(self.world.names) if self.name in offline else offline
 
     async def broadcast(self, version: int, *, needed: int, deadline: float) -> int:
         """Implements `Broadcaster` with direct calls."""
@@ -181,9 +179,6 @@ class IdentityCluster:
     ) -> Node:
         self.nodes[name] = Node(self, name, keks, password)
         return self.nodes[name]
-
-    def unreachable_from(self, name: str) -> set[str]:
-        return set(self.names) if name in self.offline else self.offline
 
     def identity(self, number: int = 1) -> Identity:
         return self.nodes[self.names[number - 1]].identity

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections import Counter
 from collections.abc import Callable
-from typing import TypeVar
 
 from locks.driver import LockService
 from locks.messages import Acquire, Owner, Reply, Request, decode, encode
@@ -14,8 +14,6 @@ from locks.server import LockServer
 from locks.server_driver import LockServerDriver
 from locks.table import LockTable
 from tests.fakes.virtual_time import LoopClock
-
-T = TypeVar("T")
 
 
 class RecordingObserver:
@@ -104,11 +102,8 @@ class LockCluster:
 
     def held(self) -> dict[str, int]:
         """Returns how many servers hold each resource."""
-        counts: dict[str, int] = {}
-        for driver in self.drivers.values():
-            for entry in driver.server.table.snapshot(self.clock.monotonic()):
-                counts[entry.resource] = counts.get(entry.resource, 0) + 1
-        return counts
+        now_s, drivers = self.clock.monotonic(), self.drivers.values()
+        return Counter(e.resource for d in drivers for e in d.server.table.snapshot(now_s))
 
     def acquires(self) -> int:
         return sum(isinstance(message, Acquire) for _, _, message in self.calls)
