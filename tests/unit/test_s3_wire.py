@@ -584,10 +584,16 @@ def test_failed_download_aborts_the_connection(wire: Wire) -> None:
     ),
 )
 def test_internal_failures_become_s3_errors(
-    wire: Wire, failure: Exception, status: int, code: str
+    wire: Wire, monkeypatch: pytest.MonkeyPatch, failure: Exception, status: int, code: str
 ) -> None:
-    for place in ("store", "identity"):
-        setattr(getattr(wire.world, place), "failure", failure)  # noqa: B010
+    async def fail(*_: object, **__: object) -> None:
+        raise failure
+
+    for fault in (
+        (wire.world.store, "failure", failure),
+        (wire.world.identity, "authenticate", fail),
+    ):
+        monkeypatch.setattr(*fault)
         answer = wire.ask("GET", "/bucket/k")
         assert (answer.status, answer.code) == (status, code)
         retry = {"retry-after": "1", "x-amz-retry-after": "1000"} if status == 503 else {}
@@ -595,7 +601,7 @@ def test_internal_failures_become_s3_errors(
         assert b"secret detail" not in answer.body and b"Traceback" not in answer.body
         head = wire.ask("HEAD", "/bucket/k")
         assert (head.status, head.body) == (status, b"")
-        setattr(getattr(wire.world, place), "failure", None)  # noqa: B010
+        monkeypatch.undo()
     if status == 500:
         logged = wire.world.logged
         assert any(e["event"] == "unexpected error" and e["exc_info"] is failure for e in logged)
