@@ -16,9 +16,8 @@ from contextlib import suppress
 
 import msgspec
 
-from node.buckets.documents import DocumentConflict
+from node.buckets.system_documents import DocumentConflict, Documents
 from node.errors import HoldfastError, LockContended
-from node.identity.ports import Documents
 from node.runtime.ports import Clock
 
 MAX_SESSIONS = 4096

@@ -19,6 +19,7 @@ from node.admin_api.ports import BucketAdmin, ClusterView, Identity, Migrations
 from node.admin_api.revoked_sessions import RevokedSessions
 from node.admin_api.routes import router as api
 from node.admin_api.services import Services
+from node.buckets.system_documents import Documents
 from node.config.settings import Settings
 from node.console.json_api import json_router
 from node.console.middleware import RequestMiddleware
@@ -30,7 +31,6 @@ from node.errors import HoldfastError
 from node.guard.guard import Guard
 from node.http.asgi import Receive, Scope, Send
 from node.iam_api.local_client import LocalIamClient
-from node.identity.ports import Documents
 from node.observe.metrics.requests import RequestMetrics
 from node.runtime.ports import Clock, Rng
 from node.s3.local_client import LocalS3Client

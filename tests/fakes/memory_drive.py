@@ -222,8 +222,7 @@ class MemoryDrive:
 
     def power_off(self) -> None:
         self.running = False
-        if self._lazy is not None:
-            self._lazy.cancel()
+        self._cancel_lazy_flush()
         self.disk.engine.forget_unsynced()
 
     def unhang(self) -> None:
@@ -287,7 +286,7 @@ class MemoryDrive:
 
     def _end_batch(self, waits: bool) -> None:
         catalog = self.catalog
-        changed = catalog.write_out()
+        changed = catalog.write_pending_batch()
         if waits:
             self._flush()
         elif (changed or catalog.unlinks) and self._lazy is None:
@@ -295,21 +294,26 @@ class MemoryDrive:
             self._lazy = loop.call_later(DRIVE_LAZY_SYNC_S, self._flush)
 
     def _flush(self) -> None:
-        if self._lazy is not None:
-            self._lazy.cancel()
-            self._lazy = None
+        self._cancel_lazy_flush()
         if not self.running:
             return
         self.disk.engine.flush()
         self.catalog.durable = self.catalog.written
         unlinks, self.catalog.unlinks = self.catalog.unlinks, []
-        if unlinks:
-            self._unlinks.add(unlinks)()
-            loop = asyncio.get_running_loop()
-            loop.call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._unlink_due)
+        self._unlink_later(unlinks)
+
+    def _unlink_later(self, data_ids: list[bytes]) -> None:
+        if data_ids:
+            self._unlinks.add(data_ids)()
+            asyncio.get_running_loop().call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._unlink_due)
+
+    def _cancel_lazy_flush(self) -> None:
+        if self._lazy is not None:
+            self._lazy.cancel()
+            self._lazy = None
 
     def _keep(self, op: drive_ops.ShardPin) -> tuple[drive_ops.Reply, bool]:
-        self._unlinks.are_read(op.data_ids)
+        self._unlinks.mark_being_read(op.data_ids)
         asyncio.get_running_loop().call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._unlink_due)
         return drive_ops.Done(), False
 
