@@ -283,7 +283,7 @@ class ForwardedLockServer(LockServer):
         )
         self._worker = worker
 
-    async def request(self, message: Request) -> Reply:
+    async def ask(self, message: Request) -> Reply:
         return await self.answer(encode_message(message))
 
     def answer(self, data: bytes) -> asyncio.Future[Reply]:
