@@ -31,7 +31,7 @@ from bench.cluster import ClusterFailed, DevCluster, scratch_dir
 from bench.engine import MIB
 from bench.run import RESULTS, CaseFailed, endpoints, load, machine_name
 from chaos.signer import EMPTY_SHA, Signer
-from node.cli.client import console_of
+from node.cli.client import default_console_endpoint
 
 CONSOLE_PATH = "/admin/v1/cluster"  # requested by the console's first page
 CONFIDENCE = 0.95
@@ -115,7 +115,7 @@ def small(cluster: DevCluster, seconds: float) -> Round:
 
 def console(cluster: DevCluster, seconds: float) -> Round:
     """Requests the cluster status from the admin API over one connection."""
-    where = urlsplit(console_of(cluster.endpoints[0]))
+    where = urlsplit(default_console_endpoint(cluster.endpoints[0]))
     connection = http.client.HTTPConnection(where.hostname or "", where.port, timeout=10)
     signer = Signer(cluster.access_key, cluster.secret_key)
     took: list[float] = []

@@ -18,7 +18,7 @@ from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.drive_ops import UsageCounts
 from node.storage_engine.catalog import row_format
-from node.storage_engine.catalog.engine import Engine, options_of
+from node.storage_engine.catalog.engine import Engine, rocksdb_options
 
 
 def fill(folder: Path, bucket: str, like: str, keys: Iterable[str]) -> None:
@@ -27,7 +27,7 @@ def fill(folder: Path, bucket: str, like: str, keys: Iterable[str]) -> None:
     original = _record(catalogs[0], bucket, like)
     with tempfile.TemporaryDirectory(dir=folder) as scratch:
         sorted_rows = os.path.join(scratch, "rows.sst")
-        writer = rocksdict.SstFileWriter(options_of(rocksdict.Cache(0), blobs=False))
+        writer = rocksdict.SstFileWriter(rocksdb_options(rocksdict.Cache(0), blobs=False))
         writer.open(sorted_rows)
         count = 0
         for row, value in _rows(bucket, original, keys):

@@ -17,7 +17,7 @@ from typing import Any
 
 from bench.cluster import ClusterFailed, DevCluster, scratch_dir
 from bench.run import CaseFailed, load
-from node.cli.client import AdminClient, ClientConfig, RequestFailed, console_of
+from node.cli.client import AdminClient, ClientConfig, RequestFailed, default_console_endpoint
 from node.config.options import Secret
 
 OFFLINE_NODE = 4  # the node that misses the writes
@@ -33,7 +33,7 @@ class RepairBenchmark:
         self.admin = AdminClient(
             ClientConfig(
                 s3=endpoint,
-                console=console_of(endpoint),
+                console=default_console_endpoint(endpoint),
                 user=cluster.access_key,
                 password=Secret(cluster.secret_key),
                 region="us-east-1",

@@ -12,11 +12,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from chaos.environments import ROOT, ClusterEnvironment, root_s3
+from chaos.environments import ROOT, ClusterEnvironment, root_s3_client
 from chaos.http_client import TransportError
 from chaos.lab import LabError
 from chaos.ledger import value
-from chaos.observer import CLOSED, Observer, samples, wait_for
+from chaos.observer import CLOSED, Observer, parse_metric_samples, wait_for
 
 START_S = 90.0  # allows for a busy machine
 REPAIR_S = 180.0
@@ -49,7 +49,7 @@ class Cluster:
 
     def ledger(self, command: str, nodes: list[int], journal: str, *argv: str) -> Any:
         process = self.start_ledger(command, nodes, journal, *argv)
-        return finish(process)
+        return wait_for_client_result(process)
 
     def start_ledger(
         self, command: str, nodes: list[int], journal: str, *argv: str
@@ -62,7 +62,8 @@ class Cluster:
 
         def written() -> float:
             counts = (
-                samples(self.observer.metrics(node), "holdfast_requests_total") for node in nodes
+                parse_metric_samples(self.observer.metrics(node), "holdfast_requests_total")
+                for node in nodes
             )
             good = {"operation": "PutObject", "status": "200"}
             return sum(value for each in counts for labels, value in each if labels == good)
@@ -78,7 +79,7 @@ class Cluster:
 
     def put(self, node: int, key: str, version: int, size: int = 4096) -> int:
         """Writes one value and returns the HTTP status, or 0 if there was no response."""
-        with root_s3(self.world, node) as s3:
+        with root_s3_client(self.world, node) as s3:
             try:
                 path = f"/{BUCKET}/{key}"
                 return s3.call("PUT", path, body=value(key, version, size)).status
@@ -86,7 +87,7 @@ class Cluster:
                 return 0
 
     def get(self, node: int, key: str, timeout_s: float = 15.0) -> tuple[int, bytes]:
-        with root_s3(self.world, node, timeout_s) as s3:
+        with root_s3_client(self.world, node, timeout_s) as s3:
             try:
                 response = s3.call("GET", f"/{BUCKET}/{key}")
             except TransportError as error:
@@ -149,7 +150,9 @@ class Cluster:
         return bool(count["complete"] and count["whole"]) and count["objects"] > 0
 
 
-def finish(process: subprocess.Popen[str], timeout_s: float = 120.0, stop_line: str = "") -> Any:
+def wait_for_client_result(
+    process: subprocess.Popen[str], timeout_s: float = 120.0, stop_line: str = ""
+) -> Any:
     """Waits for a client program and returns its last line as JSON. `stop_line` stops a running ledger."""
     assert process.stdout is not None and process.stdin is not None
     if stop_line:
@@ -165,7 +168,7 @@ def finish(process: subprocess.Popen[str], timeout_s: float = 120.0, stop_line: 
     return json.loads(lines[-1])
 
 
-def keep_logs(world: ClusterEnvironment) -> None:
+def save_node_logs(world: ClusterEnvironment) -> None:
     """Copies the nodes' logs to test-results/logs for inspection after a failure."""
     folder = ROOT / "test-results" / "logs"
     folder.mkdir(parents=True, exist_ok=True)

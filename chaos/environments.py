@@ -172,7 +172,7 @@ class LabEnvironment:
         return self.lab.log_path(node)
 
 
-def descendants(pid: int) -> list[int]:
+def process_tree(pid: int) -> list[int]:
     """Returns a process and all its descendants."""
     parents: dict[int, list[int]] = {}
     for entry in filter(str.isdigit, os.listdir("/proc")):
@@ -185,7 +185,7 @@ def descendants(pid: int) -> list[int]:
     return found
 
 
-def drive_process(pids: list[int], drive: Path) -> int:
+def find_drive_process(pids: list[int], drive: Path) -> int:
     """Returns the process among `pids` that serves a drive. Raises ProcessLookupError if there is none."""
     path = f"{drive}\0".encode()
     for pid in pids:
@@ -196,7 +196,7 @@ def drive_process(pids: list[int], drive: Path) -> int:
     raise ProcessLookupError(f"no process serves {drive}")
 
 
-def workers(pids: list[int]) -> list[int]:
+def find_worker_processes(pids: list[int]) -> list[int]:
     """Returns the worker processes among `pids`."""
     found = []
     for pid in pids:
@@ -332,7 +332,7 @@ class LoopbackEnvironment:
         return node in self.processes
 
     def pids(self, node: int) -> list[int]:
-        return descendants(self.processes[node].pid) if node in self.processes else []
+        return process_tree(self.processes[node].pid) if node in self.processes else []
 
     def signal(self, node: int, number: signal.Signals) -> None:
         for pid in self.pids(node):
@@ -353,7 +353,7 @@ class LoopbackEnvironment:
 
     def kill(self, node: int) -> None:
         process = self.processes.pop(node)
-        pids = descendants(process.pid)
+        pids = process_tree(process.pid)
         for pid in pids:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
@@ -390,6 +390,6 @@ def connect(world: ClusterEnvironment, address: tuple[str, int], timeout_s: floa
     return Connection(*address, timeout_s=timeout_s, network=world.network)
 
 
-def root_s3(world: ClusterEnvironment, node: int, timeout_s: float = 15.0) -> S3Client:
+def root_s3_client(world: ClusterEnvironment, node: int, timeout_s: float = 15.0) -> S3Client:
     """Returns an S3 client for one node with the root credentials."""
     return S3Client(world.s3(node), world.credentials, timeout_s=timeout_s, network=world.network)

@@ -266,7 +266,7 @@ class S3Client:
         return response
 
 
-def endpoint(text: str) -> tuple[str, int]:
+def parse_endpoint(text: str) -> tuple[str, int]:
     """Parses "host:port"."""
     host, _, port = text.rpartition(":")
     return host, int(port)

@@ -19,8 +19,8 @@ from chaos.environments import (
     ClusterEnvironment,
     LabEnvironment,
     LoopbackEnvironment,
-    drive_process,
-    workers,
+    find_drive_process,
+    find_worker_processes,
 )
 from chaos.faults import Fault, FaultKind
 from chaos.lab import LabError
@@ -54,7 +54,7 @@ def _signal_drive(number: signal.Signals) -> Action:
     def send(world: Any, node: int, drive: int, _fault: Fault) -> None:
         # The node may have killed the unresponsive process.
         with contextlib.suppress(ProcessLookupError):
-            os.kill(drive_process(world.pids(node), world.drive(node, drive)), number)
+            os.kill(find_drive_process(world.pids(node), world.drive(node, drive)), number)
 
     return _each_drive(send)
 
@@ -62,7 +62,7 @@ def _signal_drive(number: signal.Signals) -> Action:
 def _end_readonly(world: LabEnvironment, node: int, drive: int, _fault: Fault) -> None:
     """Kills the drive process so that it releases the aborted file system, then remounts. The node restarts it."""
     with contextlib.suppress(ProcessLookupError):
-        os.kill(drive_process(world.pids(node), world.drive(node, drive)), signal.SIGKILL)
+        os.kill(find_drive_process(world.pids(node), world.drive(node, drive)), signal.SIGKILL)
     world.lab.drives.ok(node, drive)
 
 
@@ -89,7 +89,7 @@ def _is_running(cwd: Path) -> bool:
 
 def _kill_worker(world: Any, node: int) -> None:
     """Kills a random worker of the node, which then starts a replacement."""
-    there = workers(world.pids(node))
+    there = find_worker_processes(world.pids(node))
     if not there:
         raise LabError(f"node {node} has no workers: start it with HOLDFAST_WORKERS=2 or more")
     with contextlib.suppress(ProcessLookupError):

@@ -29,7 +29,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from chaos.http_client import Credentials, Response, S3Client, TransportError, endpoint
+from chaos.http_client import Credentials, Response, S3Client, TransportError, parse_endpoint
 
 ABSENT = 0
 MAX_LISTED_FAILURES = 40
@@ -103,7 +103,7 @@ class Worker(threading.Thread):
         self.rng = random.Random(f"{args.seed}/{number}")
         mine = endpoints[number % len(endpoints) :] + endpoints[: number % len(endpoints)]
         self.clients = [
-            S3Client(endpoint(each), Credentials.from_environment(), timeout_s=args.timeout)
+            S3Client(parse_endpoint(each), Credentials.from_environment(), timeout_s=args.timeout)
             for each in (mine if args.failover else mine[:1])
         ]
         self.slots = [
@@ -269,7 +269,7 @@ def write(args: argparse.Namespace) -> dict[str, Any]:
 def verify(args: argparse.Namespace) -> dict[str, Any]:
     """Reads every key back, spread over the endpoints, and reports incorrect and failed reads."""
     rows = json.loads(Path(args.journal).read_text())
-    endpoints = [endpoint(text) for text in args.endpoints.split(",")]
+    endpoints = [parse_endpoint(text) for text in args.endpoints.split(",")]
     wrong: list[str] = []
     failed: list[str] = []
     narrowed: list[KeyState] = []

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from chaos.environments import ClusterEnvironment
 from chaos.http_client import TransportError
 from chaos.injector import InjectedFault
-from chaos.observer import OPEN, Observer, samples
+from chaos.observer import OPEN, Observer, parse_metric_samples
 
 METRICS_INTERVAL_S = 0.2
 CONSOLE_INTERVAL_S = 0.7
@@ -74,7 +74,9 @@ class ClusterMonitor:
                 except OSError:
                     continue
                 for kind, found in tolerances.items():
-                    found += [v for _, v in samples(text, f"holdfast_set_{kind}_tolerance")]
+                    found += [
+                        v for _, v in parse_metric_samples(text, f"holdfast_set_{kind}_tolerance")
+                    ]
                 self._note_breakers(node, text)
             if tolerances["read"] and tolerances["write"]:
                 reads, writes = (int(min(found)) for found in tolerances.values())
@@ -82,7 +84,7 @@ class ClusterMonitor:
 
     def _note_breakers(self, node: int, text: str) -> None:
         states: dict[str, set[float]] = {}
-        for labels, state in samples(text, "holdfast_breaker_state"):
+        for labels, state in parse_metric_samples(text, "holdfast_breaker_state"):
             if "peer" in labels:
                 states.setdefault(labels["peer"], set()).add(state)
         for peer, found in states.items():

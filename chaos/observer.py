@@ -17,7 +17,7 @@ _SAMPLE = re.compile(r"^(\w+)(?:\{(.*)\})? ([-+.\deE]+|NaN|[+-]Inf)$")
 _LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 
 
-def samples(text: str, name: str) -> list[tuple[dict[str, str], float]]:
+def parse_metric_samples(text: str, name: str) -> list[tuple[dict[str, str], float]]:
     """Returns the labels and values of one metric from Prometheus text."""
     found = []
     for line in text.splitlines():
@@ -26,7 +26,7 @@ def samples(text: str, name: str) -> list[tuple[dict[str, str], float]]:
     return found
 
 
-def require(response: Response, fine: bool) -> None:
+def require_response(response: Response, fine: bool) -> None:
     if not fine:
         raise UnexpectedResponse(str(response))
 
@@ -53,7 +53,7 @@ class Observer:
 
     def metrics(self, node: int) -> str:
         response = self.s3_get(node, "/metrics")
-        require(response, response.status == 200)
+        require_response(response, response.status == 200)
         return response.body.decode()
 
     def breakers(self, node: int, peer: int) -> dict[str, int]:
@@ -63,7 +63,7 @@ class Observer:
         except TransportError:
             return {}
         name = self.world.peer(peer)
-        rows = samples(text, "holdfast_breaker_state")
+        rows = parse_metric_samples(text, "holdfast_breaker_state")
         return {labels["class"]: int(state) for labels, state in rows if labels.get("peer") == name}
 
     def all_breakers(self, node: int, peer: int, state: int) -> bool:
@@ -73,7 +73,7 @@ class Observer:
     def gauge(self, node: int, name: str) -> float | None:
         """Returns the sum of a gauge's samples, or None if the node does not respond."""
         try:
-            return sum(value for _, value in samples(self.metrics(node), name))
+            return sum(value for _, value in parse_metric_samples(self.metrics(node), name))
         except TransportError:
             return None
 
@@ -103,9 +103,9 @@ class Observer:
         root = self.world.credentials
         keys = {"access_key": root.access_key, "secret_key": root.secret_key}
         response = self.console(node, "POST", "/api/login", keys, timeout_s)
-        require(response, response.status in (200, 204))
+        require_response(response, response.status in (200, 204))
         cookie = response.headers.get("set-cookie", "").partition(";")[0]
-        require(response, bool(cookie))
+        require_response(response, bool(cookie))
         return cookie
 
     def api(self, node: int, target: str, timeout_s: float = 5.0) -> Any:
@@ -116,7 +116,7 @@ class Observer:
         if response.status == 401:  # a restart may have ended the session
             self.cookies[node] = self.login(node)
             response = self.console(node, "GET", target, None, timeout_s, self.cookies[node])
-        require(response, response.status == 200)
+        require_response(response, response.status == 200)
         return json.loads(response.body)
 
     def census(self, node: int) -> dict[str, Any]:

@@ -35,7 +35,7 @@ class Plot(NamedTuple):
     points: str  # of an SVG polyline
 
 
-def table(results: Sequence[Result]) -> list[Row]:
+def measurement_rows(results: Sequence[Result]) -> list[Row]:
     """Returns a row for each measurement that has a limit or a target. Only a scenario's first row has its title."""
     rows = []
     for result in results:
@@ -68,7 +68,7 @@ OVERVIEW = {
 }
 
 
-def overview(results: Sequence[Result]) -> list[str]:
+def overview_table(results: Sequence[Result]) -> list[str]:
     """Returns a Markdown table with one row for each scenario."""
     heads = ["scenario", *OVERVIEW.values(), "result"]
     lines = [f"| {' | '.join(heads)} |", f"| {' | '.join(['---'] * len(heads))} |"]
@@ -87,21 +87,21 @@ def _with_unit(name: str, value: float | None) -> str:
     return f"{text} {unit}".strip()
 
 
-def markdown(results: Sequence[Result], description: str) -> str:
+def render_markdown(results: Sequence[Result], description: str) -> str:
     """Returns two Markdown tables: the overview, and each measurement with its limit and target."""
-    lines = [f"Environment: {description}.", "", *overview(results), ""]
+    lines = [f"Environment: {description}.", "", *overview_table(results), ""]
     lines += [
         "| scenario | measurement | value | limit | target |",
         "| --- | --- | --- | --- | --- |",
     ]
     lines += [
         f"| {row.situation} | {row.what} | {row.measured} | {row.limit} | {row.aim} |"
-        for row in table(results)
+        for row in measurement_rows(results)
     ]
     return "\n".join(lines) + "\n"
 
 
-def plots(result: Result) -> list[Plot]:
+def build_plots(result: Result) -> list[Plot]:
     made = []
     for title, name in (
         ("successful requests per second", "ok"),
@@ -139,14 +139,14 @@ def save(results: Sequence[Result], folder: Path, description: str) -> None:
         for result in results
     ]
     (folder / "results.json").write_text(json.dumps(facts | {"results": rows}, indent=1) + "\n")
-    (folder / "table.md").write_text(markdown(results, description))
+    (folder / "table.md").write_text(render_markdown(results, description))
     loader = PackageLoader("chaos")
     pages = Environment(loader=loader, autoescape=True, undefined=StrictUndefined)
     sections = [
         {
             "result": result,
-            "plots": plots(result),
-            "rows": table([result]),
+            "plots": build_plots(result),
+            "rows": measurement_rows([result]),
             "spans": _spans(result),
         }
         for result in results

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from chaos.cluster import BUCKET, REPAIR_S, START_S, Cluster, finish
-from chaos.environments import root_s3
+from chaos.cluster import BUCKET, REPAIR_S, START_S, Cluster, wait_for_client_result
+from chaos.environments import root_s3_client
 from chaos.faults import UNREACHABLE_FAULTS
 from chaos.injector import FaultInjector
 from chaos.lab import LabError
@@ -60,7 +60,7 @@ class ScenarioRunner:
     def run(self) -> Result:
         """Returns the result. Raises OSError or LabError if the cluster is unhealthy or a fault cannot be injected."""
         self.cluster.wait_until_healthy()
-        with root_s3(self.cluster.world, self.cluster.world.nodes[0]) as s3:
+        with root_s3_client(self.cluster.world, self.cluster.world.nodes[0]) as s3:
             if s3.call("PUT", f"/{BUCKET}").status not in (200, 409):
                 raise LabError(f"cannot create bucket {BUCKET}")
         self.echo(HEADER)
@@ -148,7 +148,7 @@ class ScenarioRunner:
     def _finish_upload(self, process: subprocess.Popen[str]) -> None:
         upload = self.scenario.upload
         assert upload is not None
-        sent = finish(process, 900)
+        sent = wait_for_client_result(process, 900)
         if sent["failure"]:
             self.result.problems.append(f"the upload failed: {sent['failure']}")
             return
@@ -157,7 +157,7 @@ class ScenarioRunner:
         reader = next((n for n in self.scenario.survivors if n != upload.node), upload.node)
         argv = ["--endpoint", self.cluster.endpoints([reader])]
         argv += ["--size-mb", str(upload.size_mb), "--key", self.journal]
-        back = finish(self.cluster.program("upload", "verify", *argv), 900)
+        back = wait_for_client_result(self.cluster.program("upload", "verify", *argv), 900)
         if back["failure"] or back["wrong_mib"]:
             self.result.problems.append(f"the uploaded object failed verification: {back}")
 

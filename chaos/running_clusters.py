@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from chaos.environments import descendants
+from chaos.environments import process_tree
 from chaos.http_client import Credentials
 from chaos.lab import LabError
 
@@ -96,7 +96,7 @@ class RunningDevCluster(RunningCluster):
             pid = int((self._home(node) / "pid").read_text())
             environ = Path(f"/proc/{pid}/environ").read_bytes()
             if f"HOLDFAST_NODE={self.peer(node)}\0".encode() in environ:
-                return descendants(pid)
+                return process_tree(pid)
         return []
 
     def running(self, node: int) -> bool:

@@ -74,17 +74,17 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         return [node for node in range(1, NODES + 1) if node not in self.touched]
 
 
-def shipped() -> list[str]:
+def builtin_scenario_names() -> list[str]:
     """Returns the names of the built-in scenarios."""
     return sorted(path.stem for path in SHIPPED.glob("*.toml"))
 
 
 def find(name: str) -> Path:
     """Returns the file for a built-in scenario's name or a path. Raises InvalidScenario if there is none."""
-    path = SHIPPED / f"{name}.toml" if name in shipped() else Path(name)
+    path = SHIPPED / f"{name}.toml" if name in builtin_scenario_names() else Path(name)
     if path.is_file():
         return path
-    near = difflib.get_close_matches(name, shipped(), n=1, cutoff=0.4)
+    near = difflib.get_close_matches(name, builtin_scenario_names(), n=1, cutoff=0.4)
     hint = f"did you mean {near[0]}? " if near else ""
     raise InvalidScenario(
         name,

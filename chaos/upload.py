@@ -21,7 +21,13 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from chaos.http_client import Credentials, S3Client, TransportError, UnexpectedResponse, endpoint
+from chaos.http_client import (
+    Credentials,
+    S3Client,
+    TransportError,
+    UnexpectedResponse,
+    parse_endpoint,
+)
 
 MIB = 1 << 20
 
@@ -69,7 +75,7 @@ class Upload:
     def s3(self) -> S3Client:
         timeout_s = self.args.timeout
         return S3Client(
-            endpoint(self.args.endpoint), Credentials.from_environment(), timeout_s=timeout_s
+            parse_endpoint(self.args.endpoint), Credentials.from_environment(), timeout_s=timeout_s
         )
 
     def streamed(self) -> str:

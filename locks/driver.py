@@ -132,7 +132,7 @@ class LockService:
 
         `deadline_s` is an absolute monotonic time. With `wait` false the request is never queued.
         `taken` means that the lock was just found held, so the request queues immediately.
-        `lock_class` labels errors and metrics, and defaults to the first resource's class.
+        `lock_metric_label` labels errors and metrics, and defaults to the first resource's class.
         """
         wanted = resource_set(resources)
         assert wanted, "nothing to lock"

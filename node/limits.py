@@ -150,7 +150,7 @@ DRIVE_RESPAWN_MIN_S = 0.2
 DRIVE_RESPAWN_MAX_S = 10.0
 
 # ---- adaptive timeouts ---------------------------------------------------------------------------
-# Upper limits; node.quorum.latencies derives shorter timeouts from observed latencies.
+# Upper limits; node.quorum.latency_tracker derives shorter timeouts from observed latencies.
 STRAGGLER_TIMEOUT_S = 0.25  # wait for spare shards after a write has reached quorum
 SHARD_WRITER_LAG_S = 1.0  # a shard writer this far behind the others is dropped
 SHARD_READER_LAG_S = 0.5  # a shard stream without a frame for this long is replaced

@@ -40,7 +40,7 @@ def escape(text: str) -> str:
     return _SPECIAL.sub(lambda found: _NAMED.get(found[0]) or f"&#x{ord(found[0]):X};", text)
 
 
-def legal(text: str) -> str:
+def replace_illegal_characters(text: str) -> str:
     """Replaces the characters that XML 1.0 forbids, even as references, with U+FFFD."""
     return _ILLEGAL.sub("\ufffd", text)
 

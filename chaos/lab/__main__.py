@@ -1,4 +1,4 @@
-"""Controls the fault injection lab (virtual hosts, network and drives) through `python -m chaos.lab`.
+"""Controls the power-off laboratory (virtual hosts, network and drives) through `python -m chaos.lab`.
 
 up --nodes 4 --drives 4 -- python3 server.py --node {node} --listen {ip}:9000
 status | down | logs 2 | exec client -- curl http://node1:9000/

@@ -1,4 +1,4 @@
-"""Sets up and removes a fault injection lab of virtual hosts, and controls their power and processes."""
+"""Sets up and removes a power-off laboratory of virtual hosts, and controls their power and processes."""
 
 from __future__ import annotations
 

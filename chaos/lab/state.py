@@ -1,4 +1,4 @@
-"""Stores the state of one fault injection lab on disk and manages its lock, logs and helper processes.
+"""Stores the state of one power-off laboratory on disk and manages its lock, logs and helper processes.
 
 All processes that use a laboratory share its `state.json`. Each public operation takes the lock, reloads the state,
 acts and saves the state.

@@ -1,4 +1,4 @@
-"""Wraps the Linux facilities that the fault injection lab uses: commands, namespaces, processes and mounts."""
+"""Wraps the Linux facilities that the power-off laboratory uses: commands, namespaces, processes and mounts."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ from node import limits
 from node.admin_api import session
 from node.admin_api.errors import LoginRefused, NotLoggedIn, TooManyAttempts
 from node.admin_api.models import Credentials
-from node.admin_api.services import Services, deadline_of
+from node.admin_api.services import Services, request_deadline
 from node.errors import CodedError, HoldfastError
 from node.http.proxies import client_origin
 from node.iam_api.local_client import AuthorizedDirectory
@@ -78,7 +78,7 @@ class AccessControl:
 
     def source(self, request: Request) -> str:
         """Returns the client address that login attempts are throttled by."""
-        return session.source_of(
+        return session.client_address(
             request.client.host if request.client else "",
             [part.strip() for part in request.headers.get("x-forwarded-for", "").split(",")],
             self._services.settings.trusted_proxies,
@@ -105,7 +105,9 @@ class AccessControl:
         """Sets the session cookies, or deletes them if `token` is empty."""
         scheme = self.scheme(request)
         stale = {name: "" for name in session.cookie_names(scheme) if name in request.cookies}
-        cookies = {session.cookie_name(scheme): ""} | stale | session.split(scheme, token)
+        cookies = (
+            {session.cookie_name(scheme): ""} | stale | session.split_into_cookies(scheme, token)
+        )
         for name, value in cookies.items():
             response.set_cookie(
                 name,
@@ -173,7 +175,7 @@ class AccessControl:
         self._services.log.info("console logout", user=requester.caller.name)
 
     def _claims(self, request: Request) -> session.SessionClaims | None:
-        return session.read(session.join(self.scheme(request), request.cookies))
+        return session.read(session.join_cookies(self.scheme(request), request.cookies))
 
     def scheme(self, request: Request) -> str:
         return client_origin(request.scope, self._services.settings.trusted_proxies).scheme
@@ -214,7 +216,7 @@ class AccessControl:
 
     def _lookup_deadline(self, request: Request) -> float:
         soon = self._services.clock.monotonic() + limits.CONSOLE_IDENTITY_TIMEOUT_S
-        return min(deadline_of(request), soon)
+        return min(request_deadline(request), soon)
 
     # ---- authorization ----------------------------------------------------------------------------------
     def may(self, request: Request, requester: Requester, action: str) -> bool:
@@ -240,7 +242,7 @@ class AccessControl:
         """Authorizes an IAM action and returns the identities of the requester's account."""
         requester = await self.authenticate(request)
         allowed = await self._services.authorizer.identities(
-            request.scope, requester.caller, action, given, deadline=deadline_of(request)
+            request.scope, requester.caller, action, given, deadline=request_deadline(request)
         )
         self._audit(request, requester, allowed.action)
         return allowed
@@ -251,7 +253,7 @@ class AccessControl:
         """Runs an IAM action as the requester. See `Authorizer.perform`."""
         requester = await self.authenticate(request)
         return await self._services.authorizer.perform(
-            request.scope, requester.caller, action, given, deadline=deadline_of(request)
+            request.scope, requester.caller, action, given, deadline=request_deadline(request)
         )
 
     def _audit(self, request: Request, requester: Requester, action: str) -> None:

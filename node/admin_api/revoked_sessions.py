@@ -18,8 +18,8 @@ import msgspec
 
 from node.buckets.documents import DocumentConflict
 from node.errors import HoldfastError, LockContended
-from node.identity.ports import Documents
-from node.runtime.ports import Clock
+from node.identity.interfaces import Documents
+from node.runtime.interfaces import Clock
 
 MAX_SESSIONS = 4096
 CACHE_S = 2.0

@@ -27,7 +27,7 @@ def runbook(alert: str) -> str:
     return found[1].strip() if found else ""
 
 
-def page(name: str) -> str | None:
+def render_manual_page(name: str) -> str | None:
     """Returns a page of the manual as HTML, or None if it does not exist."""
     text = _PAGES.get(name)
     return None if text is None else render_markdown(text, name)

@@ -8,12 +8,12 @@ from typing import Any
 
 from fastapi import Request
 
-from node.admin_api.ports import BucketAdmin, ClusterView, Identity, Migrations
+from node.admin_api.interfaces import BucketAdmin, ClusterView, Identity, Migrations
 from node.admin_api.revoked_sessions import RevokedSessions
 from node.admin_api.session import LoginThrottle
 from node.config.settings import Settings
 from node.iam_api.local_client import LocalIamClient
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 from node.s3.local_client import LocalS3Client
 
 DEADLINE = "holdfast.deadline"  # ASGI scope key, set by the console's middleware
@@ -47,7 +47,7 @@ class Services:
         return self.get_migrations()
 
 
-def deadline_of(request: Request) -> float:
+def request_deadline(request: Request) -> float:
     """Returns the request's deadline on the monotonic clock."""
     found: float = request.scope[DEADLINE]
     return found

@@ -5,7 +5,7 @@ and the user's secret key. Any node can therefore verify a session, and it ends 
 deactivated or replaced, or the root password changes. The CSRF token is a second MAC over the same bytes.
 
 For temporary credentials the cookie also holds the session token. The token of a user with many groups exceeds the
-cookie size limit, so `split` spreads the value over several cookies.
+cookie size limit, so `split_into_cookies` spreads the value over several cookies.
 """
 
 from __future__ import annotations
@@ -69,10 +69,10 @@ def cookie_names(scheme: str) -> list[str]:
     return [first, *(f"{first}_{number}" for number in range(2, _MAX_COOKIES + 1))]
 
 
-def split(scheme: str, token: str) -> dict[str, str]:
+def split_into_cookies(scheme: str, token: str) -> dict[str, str]:
     """Returns the cookies for a session, by name.
 
-    The first of several begins with their number, so that `join` ignores what an earlier session left.
+    The first of several begins with their number, so that `join_cookies` ignores what an earlier session left.
     """
     parts = [token[at : at + _COOKIE_CHARS] for at in range(0, len(token), _COOKIE_CHARS)]
     if len(parts) > 1:
@@ -80,8 +80,8 @@ def split(scheme: str, token: str) -> dict[str, str]:
     return dict(zip(cookie_names(scheme)[: len(parts)], parts, strict=True))
 
 
-def join(scheme: str, cookies: Mapping[str, str]) -> str:
-    """Returns the value that `split` spread over these cookies."""
+def join_cookies(scheme: str, cookies: Mapping[str, str]) -> str:
+    """Returns the value that `split_into_cookies` spread over these cookies."""
     first, *others = (cookies.get(name, "") for name in cookie_names(scheme))
     several = re.fullmatch(r"([2-9])\.(.*)", first)
     return first if several is None else several[2] + "".join(others[: int(several[1]) - 1])
@@ -174,7 +174,7 @@ class LoginThrottle:
             self._sources.popitem(last=False)
 
 
-def source_of(address: str, forwarded: Sequence[str], trusted_proxies: Sequence[str]) -> str:
+def client_address(address: str, forwarded: Sequence[str], trusted_proxies: Sequence[str]) -> str:
     """Returns the address to throttle: that of the socket, or the one that a trusted proxy forwarded.
 
     An IPv6 address is reduced to its /64, because one client controls the entire network.

@@ -15,11 +15,11 @@ from node.http.asgi import Receive, Scope, Send
 from node.http.proxies import client_origin
 from node.observe import audit
 from node.observe.audit import AuditRecord
-from node.observe.audit_log import AuditLog, Outbox, PlainFile, to_syslog, to_webhook
+from node.observe.audit_log import AuditFile, AuditLog, Outbox, syslog_sender, webhook_sender
 from node.observe.log import get_logger
 from node.observe.metrics import Metrics
-from node.runtime.ports import Clock
-from node.s3.errors import refusal
+from node.runtime.interfaces import Clock
+from node.s3.errors import bad_request_response
 
 _CLAIM = re.compile(
     rb"(?:Credential=|X-Amz-Credential=|AWSAccessKeyId=|AWS )([A-Za-z0-9._@+-]{1,128})"
@@ -34,7 +34,7 @@ def build_audit_log(
         return None
     address = settings.audit.value
     if address.startswith("/"):
-        destination: PlainFile | Outbox = PlainFile(Path(address))
+        destination: AuditFile | Outbox = AuditFile(Path(address))
         send = None
     else:
         assert settings.audit_outbox is not None
@@ -42,7 +42,11 @@ def build_audit_log(
             destination = Outbox(Path(settings.audit_outbox))
         except OSError as error:
             raise ConfigError(f"HOLDFAST_AUDIT_OUTBOX cannot be used: {error}") from error
-        send = to_syslog(address) if address.startswith("syslog:") else to_webhook(address, post)
+        send = (
+            syslog_sender(address)
+            if address.startswith("syslog:")
+            else webhook_sender(address, post)
+        )
     return AuditLog(
         destination,
         send,
@@ -115,7 +119,7 @@ class AuditMiddleware:
 
 
 async def _refuse(send: Send) -> None:
-    status, headers, body = refusal(Unavailable("the audit log is full"))
+    status, headers, body = bad_request_response(Unavailable("the audit log is full"))
     headers = [*headers, (b"Content-Length", str(len(body)).encode())]
     await send({"type": "http.response.start", "status": status, "headers": headers})
     await send({"type": "http.response.body", "body": body})

@@ -10,7 +10,7 @@ from node.limits import CERTIFICATE_CHECK_INTERVAL_S
 from node.observe.log import Log
 from node.observe.metrics import Metrics
 from node.rpc.client import PeerClient
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 from node.runtime.tls import Certificates
 from node.runtime.tls_diagnosis import local_certificate_problem, peer_certificate_problem
 

@@ -18,7 +18,7 @@ from node.app.apis import build_console, build_minio_admin, build_s3
 from node.app.audit import AuditMiddleware, AuditSink, build_audit_log
 from node.app.certificate import CertificateMonitor
 from node.app.engine import Engine
-from node.app.jobs import jobs
+from node.app.jobs import main_process_jobs
 from node.app.machine import App, Machine, WebServer, system_machine
 from node.app.peer_sync import sync_with_peers
 from node.app.workers.environment import WorkerEnvironment
@@ -30,7 +30,7 @@ from node.cluster.membership import Membership, PeerStatus
 from node.cluster.pools import LEVEL, LISTED
 from node.cluster.topology import build_topology
 from node.config.settings import Settings
-from node.config.volumes import digest_of
+from node.config.volumes import volume_list_hash
 from node.console.lazy_loading import LazyConsole
 from node.drives.format import Format, FormatError
 from node.drives.gate import DriveGate, DriveService, DriveState, LocalDrive
@@ -51,14 +51,14 @@ from node.observe.history import History
 from node.observe.log import get_logger, request_id
 from node.observe.metrics import Metrics
 from node.observe.ring_buffers import RingBuffer, TracedRequest
-from node.peer_api.inbound import Handler, Inbound, PeerContext
+from node.peer_api.inbound import Handler, PeerContext, PeerServer
 from node.quorum.epoch_cache import EpochCache
 from node.rpc.auth import ClusterKeys, IncarnationTable
 from node.rpc.client import LinkFailure, PeerClient
 from node.rpc.link import Identity as LinkIdentity
 from node.rpc.methods import Method
 from node.runtime.drive_client import DriveSettings
-from node.runtime.ports import HeartbeatSender
+from node.runtime.interfaces import HeartbeatSender
 from node.runtime.shutdown import ShutdownRequest
 from node.s3.app import S3App
 from node.status.health import snapshot
@@ -202,7 +202,7 @@ class Node:
             self.bootstrap,
             lambda: self.engine.rollback_check if self.engine else None,
         )
-        self.inbound = Inbound(
+        self.inbound = PeerServer(
             me=me,
             peers=others,
             handlers=self._handlers(),
@@ -265,7 +265,7 @@ class Node:
         self.peers.start()
         self.membership.start()
         self.membership.publish(LEVEL, self.settings.feature_level)
-        self.membership.publish(LISTED, digest_of(self.settings.volumes))
+        self.membership.publish(LISTED, volume_list_hash(self.settings.volumes))
         self._spawn(self._bring_up())
         self._spawn(self._load_console())
         if self.peers.peers:
@@ -317,7 +317,7 @@ class Node:
         self.guard.requests.took = engine.throttle.client_impact.request_took
         self.inbound.handlers |= self.engine.handlers
         self.bootstrap.on_change(self._on_format)
-        await self.engine.start(partial(jobs, self))
+        await self.engine.start(partial(main_process_jobs, self))
         self.log.info(
             "node serving",
             cluster_id=cluster.cluster_id,

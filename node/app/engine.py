@@ -23,17 +23,17 @@ from node.app.host import Host
 from node.app.runner import Job, Runner
 from node.buckets.repair_pause import PauseSwitch
 from node.buckets.throttle import ClientLoad, Throttle
-from node.buckets.usage import Recounter
+from node.buckets.usage import UsageRecounter
 from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
 from node.cluster.rollback_check import RollbackCheck
 from node.cluster.topology import Topology
 from node.drives.startup_classification import DriveProbe
 from node.errors import TargetFailed
 from node.identity.drive_copies import DriveCopies
+from node.identity.interfaces import Broadcaster
 from node.identity.kms.keys import VaultKeys
 from node.identity.kms.token import TokenRenewer
 from node.identity.master_keys import MasterKeys
-from node.identity.ports import Broadcaster
 from node.identity.replica import VERSION_NAME
 from node.identity.service import Identity, create_identity
 from node.limits import (
@@ -62,7 +62,7 @@ from node.repair.in_doubt_resolver import InDoubtResolver
 from node.repair.scrub import Scrubber
 from node.repair.tombstone_collector import TombstoneCollector
 from node.rpc.methods import Method
-from node.s3.authorization.acl import canned_of
+from node.s3.authorization.acl import closest_canned_acl
 from node.s3.authorization.principals import PrincipalIdBackfill
 from node.s3.authorization.replication_role import ReplicationRole
 
@@ -111,7 +111,7 @@ class Engine:
         self.inventories = build_inventories(node, path, objects, throttle)
         self.delivery = build_notifications(node, path)
         replicator = Replicator(
-            objects, endpoints, node.guard, node.clock, canned_of, self._may_copy
+            objects, endpoints, node.guard, node.clock, closest_canned_acl, self._may_copy
         )
         self.replication, self.resync = build_replication(node, path, objects, replicator, throttle)
         self.migration = MigrationService(
@@ -139,7 +139,7 @@ class Engine:
         self.scrubber = Scrubber(
             cluster, node.gate, throttle, node.metrics.integrity, get_logger("holdfast.scrub")
         )
-        self.recounter = Recounter(
+        self.recounter = UsageRecounter(
             cluster, node.gate, throttle, node.metrics.buckets, get_logger("holdfast.usage")
         )
         self.upload_sweep = UploadSweep(

@@ -9,12 +9,12 @@ from node.app.machine import ClosableCpuPool, Machine
 from node.cluster.bootstrap_rpc import ClusterDriveAccess
 from node.quorum.epoch_cache import EpochCache
 from node.runtime.arena import Arena
-from node.runtime.ports import Rng
-from node.status import ports
+from node.runtime.interfaces import Rng
+from node.status import interfaces
 from node.status.reports import StatusExchange
 
 
-class Host(ports.Node, Protocol):
+class Host(interfaces.Node, Protocol):
     """Implemented by node.app.compose.Node."""
 
     machine: Machine

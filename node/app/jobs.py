@@ -42,7 +42,9 @@ VAULT_TOKEN_READ_S = 1.0  # between reads of the token file
 JobRun = Callable[[], Awaitable[object]]
 
 
-def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[Job, ...]:
+def main_process_jobs(
+    node: Host, engine: Engine, conversion: PrincipalIdBackfill
+) -> tuple[Job, ...]:
     """Returns the jobs of the main process. The engine must have loaded its identities."""
     pause, now, token = engine.pause, node.clock.monotonic, engine.vault_token
 
@@ -93,25 +95,25 @@ def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[J
 
     return (
         # cluster
-        job("gauges", GAUGES_INTERVAL_S, gauges),
+        make_job("gauges", GAUGES_INTERVAL_S, gauges),
         Job("peer_facts", STATUS_REPORT_INTERVAL_S, node.facts.poll, node.facts.is_due),
-        job("drive_review", BOOTSTRAP_REPORT_S, node.bootstrap.review),
-        job("pools", POOLS_STEP_S, engine.pools.run_once, engine.pools.is_due),
-        job("smart", SMART_INTERVAL_S, smart),
-        *([job("vault_token", VAULT_TOKEN_READ_S, token.run_once)] if token else []),
+        make_job("drive_review", BOOTSTRAP_REPORT_S, node.bootstrap.review),
+        make_job("pools", POOLS_STEP_S, engine.pools.run_once, engine.pools.is_due),
+        make_job("smart", SMART_INTERVAL_S, smart),
+        *([make_job("vault_token", VAULT_TOKEN_READ_S, token.run_once)] if token else []),
         # repair
         Job("pause", PAUSE_REFRESH_S, lambda deadline: pause.refresh(deadline=deadline)),
-        job("heal", REPAIR_INTERVAL_S, heal),
-        job("settle", RESOLVE_INTERVAL_S, engine.resolver.round),
-        job("collect", COLLECT_INTERVAL_S, engine.collector.run_once),
-        job("fill", REBUILD_INTERVAL_S, fill),
-        job(
+        make_job("heal", REPAIR_INTERVAL_S, heal),
+        make_job("settle", RESOLVE_INTERVAL_S, engine.resolver.round),
+        make_job("collect", COLLECT_INTERVAL_S, engine.collector.run_once),
+        make_job("fill", REBUILD_INTERVAL_S, fill),
+        make_job(
             "census",
             REDUNDANCY_SCAN_INTERVAL_S,
             lambda: engine.completion_check.run_once(now() + REDUNDANCY_SCAN_RUN_S),
         ),
-        job("scrub", SCRUB_INTERVAL_S, engine.scrubber.run_once),
-        job("move", REBALANCE_INTERVAL_S, move),
+        make_job("scrub", SCRUB_INTERVAL_S, engine.scrubber.run_once),
+        make_job("move", REBALANCE_INTERVAL_S, move),
         Job(
             "upload_sweep",
             UPLOAD_SWEEP_S,
@@ -119,23 +121,25 @@ def jobs(node: Host, engine: Engine, conversion: PrincipalIdBackfill) -> tuple[J
         ),
         # bucket features
         Job("usage", USAGE_REFRESH_S, usage),
-        job("lifecycle", LIFECYCLE_RUN_INTERVAL_S, engine.lifecycle.run_once, once_serving()),
-        job("cold", LIFECYCLE_RUN_INTERVAL_S, engine.cold.run_once, once_serving()),
-        job("inventory", INVENTORY_RUN_INTERVAL_S, engine.inventories.run_once, once_serving()),
-        job(
+        make_job("lifecycle", LIFECYCLE_RUN_INTERVAL_S, engine.lifecycle.run_once, once_serving()),
+        make_job("cold", LIFECYCLE_RUN_INTERVAL_S, engine.cold.run_once, once_serving()),
+        make_job(
+            "inventory", INVENTORY_RUN_INTERVAL_S, engine.inventories.run_once, once_serving()
+        ),
+        make_job(
             "events",
             EVENTS_INTERVAL_S,
             engine.delivery.run_once,
             once_serving(engine.delivery.is_due),
         ),
-        job(
+        make_job(
             "replication",
             EVENTS_INTERVAL_S,
             engine.replication.run_once,
             once_serving(engine.replication.is_due),
         ),
-        job("resync", RESYNC_INTERVAL_S, engine.resync.run_once, once_serving()),
-        job("migrate", MIGRATION_INTERVAL_S, engine.migration.worker.run_once),
+        make_job("resync", RESYNC_INTERVAL_S, engine.resync.run_once, once_serving()),
+        make_job("migrate", MIGRATION_INTERVAL_S, engine.migration.worker.run_once),
         Job("identity_refresh", KEY_USE_STORE_INTERVAL_S, conversion.run_once, conversion.is_due),
         *per_process_jobs(engine),
     )
@@ -150,7 +154,7 @@ def per_process_jobs(engine: Engine) -> tuple[Job, ...]:
             engine.data_path.sources.active_reads.renew_holds,
             engine.data_path.sources.active_reads.is_due,
         ),
-        job("access_log", ACCESS_LOG_INTERVAL_S, engine.objects.cases.access_log.deliver),
+        make_job("access_log", ACCESS_LOG_INTERVAL_S, engine.objects.cases.access_log.deliver),
         Job(
             "key_uses",
             KEY_USE_STORE_INTERVAL_S,
@@ -160,7 +164,7 @@ def per_process_jobs(engine: Engine) -> tuple[Job, ...]:
     )
 
 
-def job(
+def make_job(
     name: str, interval_s: float, run: JobRun, is_due: Callable[[], bool] = lambda: True
 ) -> Job:
     """Returns a job whose run sets its own deadlines."""

@@ -15,13 +15,13 @@ from node.runtime.arena import Arena
 from node.runtime.drive_client import DriveProcess, DriveSettings
 from node.runtime.grpc_wire import GrpcHeartbeatSender, GrpcServer, GrpcWire
 from node.runtime.http_client import HttpClient, HttpResponse, fetch, post
+from node.runtime.interfaces import Clock, HeartbeatSender, Rng, Wire, WireStream
 from node.runtime.memory_usage import used_bytes
 from node.runtime.mounts import may_adopt_drive
-from node.runtime.ports import Clock, HeartbeatSender, Rng, Wire, WireStream
-from node.runtime.smart import expects_to_fail
-from node.runtime.system import SystemClock, SystemRng, ThreadCpu
+from node.runtime.smart import predicts_failure
+from node.runtime.system_resources import CpuThreadPool, SystemClock, SystemRng
 from node.runtime.tls import Certificates
-from node.s3.errors import refusal
+from node.s3.errors import bad_request_response
 
 T = TypeVar("T")
 
@@ -102,14 +102,14 @@ def system_machine(files: TlsFiles | None = None) -> Machine:
     return Machine(
         clock=SystemClock(),
         rng=SystemRng(),
-        cpu=ThreadCpu(),
+        cpu=CpuThreadPool(),
         wire=GrpcWire(for_peers),
         heartbeats=GrpcHeartbeatSender(for_peers),
         drive=DriveProcess,
         peer_server=partial(GrpcServer, certificates=for_peers),
-        web_server=partial(HttpServer, refusal=refusal, tls=for_clients),
+        web_server=partial(HttpServer, refusal=bad_request_response, tls=for_clients),
         may_be_taken=may_adopt_drive,
         certificates=certificates,
-        smart=expects_to_fail,
+        smart=predicts_failure,
         memory=used_bytes,
     )

@@ -22,7 +22,7 @@ from node.errors import CannotListen, ConfigError
 from node.observe.log import configure, get_logger
 from node.runtime.drive_client import DriveProcess
 from node.runtime.shutdown import ShutdownRequest, exit_process, wait_for_drive_processes
-from node.runtime.system import freeze_gc, prepare_memory
+from node.runtime.system_resources import freeze_gc, tune_malloc
 
 
 async def run(
@@ -90,7 +90,7 @@ def serve(settings: Settings, fork_server: ForkServer | None = None) -> None:
 
     A normal exit would wait for threads, and one that is blocked on a hung mount or DNS server may never finish.
     """
-    prepare_memory()
+    tune_malloc()
 
     async def to_the_end() -> None:
         status, ending = 1, ShutdownRequest()

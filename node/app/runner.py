@@ -11,7 +11,7 @@ from node.errors import HoldfastError
 from node.guard.guard import Guard
 from node.guard.policy import JOBS
 from node.observe.log import Log
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 from node.runtime.scheduling import aligned_delay
 
 

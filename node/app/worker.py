@@ -21,7 +21,7 @@ from locks.messages import encode as encode_message
 from node.app.audit import AuditSink
 from node.app.compose import Node
 from node.app.engine import Engine
-from node.app.jobs import job, per_process_jobs
+from node.app.jobs import make_job, per_process_jobs
 from node.app.machine import Machine
 from node.app.runner import Job
 from node.app.workers import messages
@@ -326,13 +326,13 @@ class WorkerEngine(Engine):
         return self._worker.keks
 
     def _copies(self) -> DriveCopies:
-        return _ReadOnlyCopies(self._worker.gate, self._worker.clock)
+        return _ReadOnlyIdentityCopies(self._worker.gate, self._worker.clock)
 
     def _newest_identities(self) -> int:
         return max(super()._newest_identities(), self._worker.announced_identities)
 
 
-class _ReadOnlyCopies(DriveCopies):
+class _ReadOnlyIdentityCopies(DriveCopies):
     """Reads the drives' copies of the identities. Only the main process writes them."""
 
     async def keep(self, version: int, data: bytes) -> None:
@@ -343,7 +343,7 @@ def _jobs(worker: Worker, engine: Engine, _conversion: PrincipalIdBackfill) -> I
     async def evaluate_peers() -> None:
         engine.cluster.latencies.evaluate(worker.metrics.quorum)
 
-    return (job("gauges", GAUGES_INTERVAL_S, evaluate_peers), *per_process_jobs(engine))
+    return (make_job("gauges", GAUGES_INTERVAL_S, evaluate_peers), *per_process_jobs(engine))
 
 
 def _every(_item: object) -> bool:

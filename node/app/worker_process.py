@@ -26,8 +26,8 @@ from node.observe.log import configure, get_logger
 from node.runtime.arena import Arena
 from node.runtime.drive_client import WorkerDriveClient
 from node.runtime.shutdown import exit_process
-from node.runtime.system import freeze_gc, prepare_memory
-from node.s3.errors import refusal
+from node.runtime.system_resources import freeze_gc, tune_malloc
+from node.s3.errors import bad_request_response
 
 
 class NullPeerServer:
@@ -45,7 +45,7 @@ class NullPeerServer:
 
 def serve(settings: Settings, message: bytes, descriptors: list[int]) -> None:
     """Runs in the forked process until it exits."""
-    prepare_memory()
+    tune_malloc()
     sys.setswitchinterval(0.0005)  # as in node.app.process
     configure(settings.log_level, node=settings.node)
     start = messages.decode_start(message)
@@ -105,7 +105,7 @@ def _machine(
         drive=lambda path, _arena, _settings: drives[settings.local_paths.index(path)],
         peer_server=lambda _accept, _beat: NullPeerServer(),
         web_server=lambda app, host, port: HttpServer(
-            app, host, port, refusal=refusal, tls=for_clients, listener=listener
+            app, host, port, refusal=bad_request_response, tls=for_clients, listener=listener
         ),
         arena=partial(Arena, owner=start.number, descriptor=arena),
     )

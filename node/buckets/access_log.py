@@ -19,7 +19,7 @@ from node.limits import ACCESS_LOG_AGE_S, ACCESS_LOG_OBJECT_BYTES, ACCESS_LOG_WA
 from node.model.buckets import BucketInfo
 from node.observe.log import Log
 from node.observe.metrics.buckets import BucketMetrics
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 
 ACCESS_LOG_WRITE_S = 10.0
 TARGET = "logging-target"  # bucket setting: a Target, or "" if logging is off
@@ -44,7 +44,7 @@ _encoder = msgspec.json.Encoder()
 _decoder = msgspec.json.Decoder(LogDestination)
 
 
-def target_setting(target: LogDestination | None) -> str:
+def encode_log_destination(target: LogDestination | None) -> str:
     return "" if target is None else _encoder.encode(target).decode()
 
 

@@ -40,7 +40,7 @@ from node.model.encryption import (
 )
 from node.model.objects import Body, BodyResult, MemoryCredit, ObjectReader
 from node.protocol.record import Record
-from node.runtime.ports import Rng
+from node.runtime.interfaces import Rng
 
 _SEAL_BYTES = NONCE_BYTES + TAG_BYTES
 _BLOCK = 16  # AES block size
@@ -202,7 +202,7 @@ def defaults_to_vault(settings: Mapping[str, str]) -> bool:
     return settings.get(DEFAULT_ENCRYPTION, "").partition(" ")[2].startswith(VAULT_PREFIX)
 
 
-def require_vault_level(supports: Callable[[int], bool]) -> None:
+def require_vault_feature_level(supports: Callable[[int], bool]) -> None:
     if not supports(feature_levels.VAULT):
         raise CodedError(
             "InvalidRequest",

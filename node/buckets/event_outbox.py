@@ -18,7 +18,7 @@ from node.errors import DeadlineExceeded, HoldfastError, Shed, Unavailable
 from node.limits import EVENTS_DOCUMENT_BYTES, EVENTS_DOCUMENTS, EVENTS_TRIES, EVENTS_WRITE_S
 from node.model.notifications import Event
 from node.quorum.erasure_sets import Cluster
-from node.runtime.ports import Rng
+from node.runtime.interfaces import Rng
 
 EVENTS = "events/"  # for webhooks
 REPLICATION = "replication/events/"

@@ -10,7 +10,7 @@ import msgspec
 from node.protocol import drive_ops
 from node.quorum.erasure_sets import Cluster, SetMember, SetView, replies
 from node.quorum.fan_out import FanOut
-from node.quorum.latencies import RequestKind
+from node.quorum.latency_tracker import RequestKind
 
 SCAN_KEY_S = 1e-4  # extra timeout per key of a page, for busy drives
 _FEW_IN_DOUBT = 16

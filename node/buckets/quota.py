@@ -19,7 +19,7 @@ from node.buckets.usage import UsageReader
 from node.errors import CodedError, QuorumLost
 from node.limits import BUCKET_CACHE_ENTRIES
 from node.model.buckets import NO_QUOTA, BucketInfo, BucketUsage, Quota
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 QUOTA_CACHE_S = 2.0
 QUOTA_SETTLE_S = 0.1  # time for drives to count recent deletes before usage is read again

@@ -6,7 +6,7 @@ import msgspec
 
 from node.buckets.system_documents import Documents
 from node.model.replication import ResyncScan
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 PREFIX = "replication/walks/"
 

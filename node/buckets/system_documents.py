@@ -16,7 +16,7 @@ from node.protocol.record import Kind, Part, Record
 from node.quorum.coordinator import Coordinator
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
 from node.quorum.lookup import Lookup
-from node.runtime.ports import Rng
+from node.runtime.interfaces import Rng
 from node.shards import stripes
 from node.shards.inline import inline_bytes
 

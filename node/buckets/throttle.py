@@ -20,7 +20,7 @@ from typing import TypeVar
 
 from node.buckets.repair_pause import PauseSwitch
 from node.limits import MAX_THROTTLE_DELAY_S, THROTTLE_DELAY_FACTOR
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 MAX_DELAY_FACTOR = 30.0  # upper limit of the adaptive factor
 MAX_CLIENT_SLOWDOWN = 1.5  # tolerated latency ratio during background work
@@ -35,7 +35,7 @@ _PIECES_KEPT = 64
 _REQUESTS_KEPT = 4096
 
 
-class ClientImpact:
+class ClientImpactEstimator:
     """Estimates how much background work slows down client requests."""
 
     def __init__(self, clock: Clock) -> None:
@@ -94,7 +94,7 @@ class Throttle:
     def __init__(self, clock: Clock, clients: Callable[[], int]) -> None:
         self._clock = clock
         self._clients = clients
-        self.client_impact = ClientImpact(clock)
+        self.client_impact = ClientImpactEstimator(clock)
         self.delay_factor = THROTTLE_DELAY_FACTOR
 
     def busy(self) -> bool:

@@ -109,7 +109,7 @@ def _sum(one: UsageCounts, other: UsageCounts) -> UsageCounts:
     )
 
 
-class Recounter:
+class UsageRecounter:
     """Recounts the usage counters of this node's drives when they are unknown, and periodically as a check."""
 
     def __init__(

@@ -142,10 +142,10 @@ async def _of_key(
     found: list[ListedVersion] = []
     newest = await current.take(key)
     if newest is not None:
-        found.append(listed(key, newest, latest=True))
+        found.append(to_listed_version(key, newest, latest=True))
     while (record := await kept.take(key)) is not None:
         if newest is None or public_id(record) != public_id(newest):
-            found.append(listed(key, record, latest=False))
+            found.append(to_listed_version(key, record, latest=False))
     return versions_after(found, skip) if skip else found
 
 
@@ -160,7 +160,7 @@ def versions_after(versions: Sequence[ListedVersion], marker: str) -> list[Liste
     return [one for one in versions if sort_key_of(one.record) > marker and not one.is_latest]
 
 
-def listed(key: bytes, record: Record, *, latest: bool) -> ListedVersion:
+def to_listed_version(key: bytes, record: Record, *, latest: bool) -> ListedVersion:
     return ListedVersion(
         key=key.decode(), version_id=public_id(record), is_latest=latest, record=record
     )

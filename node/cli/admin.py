@@ -20,14 +20,14 @@ from node.cli.admin_requests import (
     call_api,
     fetch_all_pages,
     print_json,
-    rows_of,
+    response_rows,
 )
 from node.cli.heal import heal_app
 from node.cli.logs import logs, trace
 from node.cli.rewrap import rewrap, usage
 from node.cli.status import print_status
 from node.cli.support import support
-from node.cli.terminal_output import screen, table
+from node.cli.terminal_output import borderless_table, plain_console
 from node.config import text_files
 from node.errors import ConfigError
 
@@ -78,7 +78,7 @@ def status(
     if as_json:
         print_json(answer)
     else:
-        print_status(answer, screen())
+        print_status(answer, plain_console())
     raise typer.Exit(0 if answer.get("write_ready", True) else 1)
 
 
@@ -89,7 +89,7 @@ def _account_list(
     """List all accounts except the default account."""
     answer = call_api("GET", "/accounts", endpoint=endpoint, console=console)
     columns = ("display_name", "account_id", "access_keys")
-    _show(answer if as_json else None, columns, rows_of(answer, "accounts"))
+    _show(answer if as_json else None, columns, response_rows(answer, "accounts"))
 
 
 def _account_add(
@@ -152,7 +152,7 @@ def _key_list(
             "created": _format_time(row.get("created_s")),
             "last used": _format_time(row.get("used_s")),
         }
-        for row in rows_of(answer, "keys")
+        for row in response_rows(answer, "keys")
     ]
     columns = ("access_key", "enabled", "created", "last used")
     _show(answer if as_json else None, columns, rows)
@@ -235,7 +235,7 @@ def _encryption_list(
 ) -> None:
     """List master keys. Key material is never shown."""
     answer = call_api("GET", "/master-keys", endpoint=endpoint, console=console)
-    _show(answer if as_json else None, ("name", "versions"), rows_of(answer, "master_keys"))
+    _show(answer if as_json else None, ("name", "versions"), response_rows(answer, "master_keys"))
 
 
 def _encryption_create(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
@@ -340,10 +340,10 @@ def _show(as_json: Any, columns: tuple[str, ...], rows: list[dict[str, Any]]) ->
     if as_json is not None:
         print_json(as_json)
         return
-    shown = table(*columns)
+    shown = borderless_table(*columns)
     for row in rows:
         shown.add_row(*(_cell(row.get(column, "")) for column in columns))
-    screen().print(shown)
+    plain_console().print(shown)
 
 
 def _format_time(seconds: float | None) -> str:

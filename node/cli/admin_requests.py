@@ -43,7 +43,7 @@ def fetch_all_pages(
     rows: list[dict[str, Any]] = []
     while True:
         query = (("after", str(rows[-1][name])),) if rows else ()
-        page = rows_of(
+        page = response_rows(
             call_api("GET", path, endpoint=endpoint, console=console, query=query), member
         )
         rows += page
@@ -51,7 +51,7 @@ def fetch_all_pages(
             return rows
 
 
-def rows_of(answer: Any, member: str) -> list[dict[str, Any]]:
+def response_rows(answer: Any, member: str) -> list[dict[str, Any]]:
     """Returns the list of objects under `member`. Raises RequestFailed if the response has no such list."""
     rows = answer.get(member) if isinstance(answer, dict) else answer
     if not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):

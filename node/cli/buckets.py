@@ -19,7 +19,7 @@ from node.cli.admin_requests import (
 )
 from node.cli.archive_import import DryRun, Partial, import_archive
 from node.cli.status import format_bytes
-from node.cli.terminal_output import screen, table
+from node.cli.terminal_output import borderless_table, plain_console
 from node.config.sizes import parse_size
 from node.errors import ConfigError
 
@@ -32,10 +32,10 @@ def _list(
     if as_json:
         print_json({"buckets": rows})
         return
-    shown = table("bucket", "objects", "size", "noncurrent versions", "quota")
+    shown = borderless_table("bucket", "objects", "size", "noncurrent versions", "quota")
     for row in rows:
         shown.add_row(Text(row["name"]), *_usage(row), _format_quota(row))
-    screen().print(shown)
+    plain_console().print(shown)
 
 
 def _quota(

@@ -46,7 +46,7 @@ def register(parent: typer.Typer) -> None:
 @app.command(name="list")
 def show_list() -> None:
     """List the built-in scenarios and fault types, with the environments that support each."""
-    for name in scenarios.shipped():
+    for name in scenarios.builtin_scenario_names():
         made = scenarios.read(name)
         able = [
             against.value
@@ -96,7 +96,7 @@ def run(
     if scenario == ["all"]:
         chosen = [
             each
-            for each in _read(scenarios.shipped())
+            for each in _read(scenarios.builtin_scenario_names())
             if not unsupported_faults(world_type, each[1].fault)
         ]
     else:

@@ -17,8 +17,8 @@ from node.config.options import Secret
 from node.config.settings import InvalidConfig, parse_values
 from node.config.sources import resolve
 from node.limits import MAX_ADMIN_RESPONSE_BYTES
-from node.runtime.system import SystemClock
-from node.runtime.tls import as_file, read_pem
+from node.runtime.system_resources import SystemClock
+from node.runtime.tls import read_pem, temporary_pem_file
 
 TIMEOUT_S = 10.0
 _NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")  # depends on the OpenSSL version
@@ -70,7 +70,7 @@ def load_client_config(
         raise InvalidConfig(tuple(problems))
     return ClientConfig(
         s3=s3,
-        console=(console or console_of(s3)).rstrip("/"),
+        console=(console or default_console_endpoint(s3)).rstrip("/"),
         user=parsed["root_user"],
         password=parsed["root_password"],
         region=parsed["region"],
@@ -78,7 +78,7 @@ def load_client_config(
     )
 
 
-def console_of(s3: str) -> str:
+def default_console_endpoint(s3: str) -> str:
     """Returns the default console endpoint for an S3 endpoint: the same host, one port higher."""
     parts = urlsplit(s3)
     port = parts.port or (443 if parts.scheme == "https" else 80)
@@ -148,7 +148,7 @@ def _refuse_console_as_endpoint(access: ClientConfig) -> None:
     except RequestFailed:
         return
     if status in (401, 403) and answer.startswith(b"{"):
-        address, _, port = console_of(access.s3).rpartition(":")
+        address, _, port = default_console_endpoint(access.s3).rpartition(":")
         raise RequestFailed(
             f"{access.s3} is the console, but --endpoint and HOLDFAST_ENDPOINT take the S3 endpoint: "
             f"try --endpoint {address}:{int(port) - 2}"
@@ -182,7 +182,7 @@ def _tls_context(ca: str) -> ssl.SSLContext:
     """Returns a TLS context. It is cached, because creating one takes longer than a request."""
     context = ssl.create_default_context()
     if ca:
-        with as_file(read_pem(ca)) as file:
+        with temporary_pem_file(read_pem(ca)) as file:
             context.load_verify_locations(file)
     return context
 

@@ -22,15 +22,15 @@ from rich.table import Table
 
 from chaos.running_clusters import HOLD_FILE, PERMIT_FILE
 from node.cli.client import get_status
-from node.cli.local_commands import even_sites
-from node.cli.terminal_output import screen
+from node.cli.local_commands import assign_sites_evenly
+from node.cli.terminal_output import plain_console
 from node.config.drive_reserve import DriveReserve
 from node.config.settings import InvalidConfig, load, parse_values
 from node.config.sources import SettingValue, environment, resolve
 from node.drives.format import FormatError, decode_format
 from node.errors import ConfigError
 from node.limits import MIB
-from node.runtime.system import SystemClock
+from node.runtime.system_resources import SystemClock
 
 READY_TIMEOUT_S = 300.0  # until every node accepts writes
 STOP_TIMEOUT_S = 10.0  # between SIGTERM and SIGKILL
@@ -118,14 +118,14 @@ def dev(
     lock = lock_directory(directory)
     environ = environment()
     credentials = choose_credentials(directory, environ)
-    members = plan_members(
+    members = plan_nodes(
         nodes=nodes, drives=drives, directory=directory, base_port=base_port, credentials=credentials,
         parity=parity, durability=durability, environ=environ, sites=sites,
     )  # fmt: skip
     check_topology(directory, nodes, drives, base_port)
     for line in ignored_setting_warnings(environ):
         _warn(line)
-    taken = taken_ports(base_port, nodes)
+    taken = ports_in_use(base_port, nodes)
     if taken:
         raise ConfigError(
             f"ports already in use: {', '.join(taken)}. Free them, or use another --base-port"
@@ -180,7 +180,7 @@ def choose_credentials(directory: Path, environ: Mapping[str, str]) -> Credentia
     )
 
 
-def plan_members(
+def plan_nodes(
     *,
     nodes: int,
     drives: int,
@@ -194,7 +194,7 @@ def plan_members(
 ) -> tuple[LocalNode, ...]:
     """Returns the nodes with their environments. Validates the shared configuration by loading the first node's."""
     ports = [base_port + _PORTS_PER_NODE * index for index in range(nodes)]
-    marks = [f"{site}=" for site in even_sites(nodes, sites)] or [""] * nodes
+    marks = [f"{site}=" for site in assign_sites_evenly(nodes, sites)] or [""] * nodes
     volumes = " ".join(
         f"{mark}127.0.0.1:{port + 2}{directory}/node{index}/disk{number}"
         for index, (port, mark) in enumerate(zip(ports, marks, strict=True), 1)
@@ -311,7 +311,7 @@ def lock_directory(directory: Path) -> IO[str]:
     return file
 
 
-def taken_ports(base_port: int, nodes: int) -> list[str]:
+def ports_in_use(base_port: int, nodes: int) -> list[str]:
     """Returns the cluster's ports that are already in use."""
     taken = []
     for port in (
@@ -368,7 +368,7 @@ class LocalCluster:
         self._processes: dict[str, asyncio.subprocess.Process] = {}
         self._stop = asyncio.Event()
         self._clock = SystemClock()
-        self._console = screen()
+        self._console = plain_console()
 
     @property
     def processes(self) -> tuple[asyncio.subprocess.Process, ...]:
@@ -493,13 +493,13 @@ class LocalCluster:
         self._console.print(table)
         self._print(f"logs are in {self._members[0].directory.parent}/node*/log")
         self._console.print(
-            example(self._members[0].s3, self._credentials, self._members), markup=False
+            ready_message(self._members[0].s3, self._credentials, self._members), markup=False
         )
         # Scripts wait for this exact line.
         print("ready", flush=True)
 
 
-def example(endpoint: str, credentials: Credentials, members: tuple[LocalNode, ...]) -> str:
+def ready_message(endpoint: str, credentials: Credentials, members: tuple[LocalNode, ...]) -> str:
     """Returns the credentials and usage examples to print when the cluster is ready."""
     region = members[0].environment.get("HOLDFAST_REGION") or "us-east-1"
     return f"""

@@ -20,8 +20,8 @@ from rich.text import Text
 from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
 from node.cli.client import RequestFailed
 from node.cli.scrub import scrub
-from node.cli.terminal_output import screen, table
-from node.runtime.system import SystemClock
+from node.cli.terminal_output import borderless_table, plain_console
+from node.runtime.system_resources import SystemClock
 
 SCAN_POLL_INTERVAL_S = 0.5
 SCAN_STALL_TIMEOUT_S = 60.0  # the command gives up on a scan that makes no progress for this long
@@ -97,7 +97,7 @@ def _scan(
     if as_json:
         print_json(answer)
     else:
-        print_scan(answer, screen())
+        print_scan(answer, plain_console())
     raise typer.Exit(0 if answer.get("whole") else EXIT_DEGRADED)
 
 
@@ -146,7 +146,7 @@ def _show(repair: dict[str, Any], as_json: bool) -> None:
     if as_json:
         print_json(repair)
         return
-    terminal = screen()
+    terminal = plain_console()
     terminal.print(_queue_line(repair))
     for rebuild in repair.get("fills", []):
         terminal.print(
@@ -198,7 +198,7 @@ def print_scan(scan: dict[str, Any], terminal: Console) -> None:
         )
     if not scan.get("finished_s"):
         return
-    shown = table("set", "shards", "objects", "")
+    shown = borderless_table("set", "shards", "objects", "")
     for each in scan.get("sets", []):
         n, k = each["n"], each["k"]
         for shards in sorted({*map(int, each["by_shards"]), n}, reverse=True):

@@ -15,7 +15,7 @@ from erasure.geometry import Tolerance, tolerance
 from erasure.sites import SiteLoss, losses, pool_parity
 from node.cli.client import get_status
 from node.cli.declare import commands
-from node.cli.terminal_output import screen, table
+from node.cli.terminal_output import borderless_table, plain_console
 from node.config.options import parse_listen
 from node.config.settings import InvalidConfig, build, check_pool, load
 from node.config.sizes import parse_drive_size
@@ -113,10 +113,10 @@ def show_config(
         build(resolved)
     except InvalidConfig as error:
         problem = error
-    shown = table("name", "value", "origin")
+    shown = borderless_table("name", "value", "origin")
     for value in resolved.values.values():
         shown.add_row(value.option.variable, value.shown, value.origin if value.text else "not set")
-    screen().print(shown)
+    plain_console().print(shown)
     for warning in resolved.warnings:
         typer.echo(f"warning: {warning}", err=True)
     if problem is not None:
@@ -140,7 +140,7 @@ def plan(
 ) -> None:
     """Show the usable capacity and fault tolerance of a topology for each possible parity."""
     try:
-        places = even_sites(nodes, sites)
+        places = assign_sites_evenly(nodes, sites)
         if volumes is not None:
             nodes, drives, places = _topology_of(volumes)
         size = parse_drive_size(drive_size)
@@ -161,7 +161,7 @@ def plan(
     heads = ["stripe", "usable", "reads tolerate", "writes tolerate", ""]
     if places:
         heads.insert(-1, "after a site failure")
-    shown = table(*heads)
+    shown = borderless_table(*heads)
     for row in rows:
         m = row.geometry.m
         shown.add_row(
@@ -172,7 +172,7 @@ def plan(
             *([_worst(losses(row.geometry, drives, places))] if places else []),
             "default" if m == default.geometry.m else f"HOLDFAST_PARITY={m}",
         )
-    screen().print(shown)
+    plain_console().print(shown)
     chosen_one = default if parity is None else rows[0]
     for line in _without_sites(losses(chosen_one.geometry, drives, places)):
         typer.echo(line)
@@ -224,7 +224,7 @@ def export(
     typer.echo((_STATIC_DIR / _FILES[what]).read_bytes(), nl=False)
 
 
-def even_sites(nodes: int, sites: int) -> tuple[str, ...]:
+def assign_sites_evenly(nodes: int, sites: int) -> tuple[str, ...]:
     """Assigns consecutive nodes to sites of equal size. Returns an empty tuple for a single site."""
     if sites > nodes:
         raise ConfigError(f"{sites} sites need at least {sites} nodes, but there are {nodes}")

@@ -11,9 +11,16 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json, rows_of
+from node.cli.admin_requests import (
+    AsJson,
+    ConsoleOption,
+    Endpoint,
+    call_api,
+    print_json,
+    response_rows,
+)
 from node.limits import FOLLOW_INTERVAL_S
-from node.runtime.system import SystemClock
+from node.runtime.system_resources import SystemClock
 
 FOLLOW_TIMEOUT_S = 3600.0
 
@@ -45,7 +52,7 @@ def logs(
     """Show a node's recent log lines."""
 
     def show(answer: Any) -> None:
-        for line in rows_of(answer, "lines"):
+        for line in response_rows(answer, "lines"):
             more = (
                 f"{key}={_word(value)}" for key, value in line.items() if key not in _COMMON_FIELDS
             )
@@ -70,7 +77,7 @@ def trace(
     """Show a node's recent S3 requests: end time, status, duration, operation, bucket, error, client and ID."""
 
     def show(answer: Any) -> None:
-        for row in rows_of(answer, "requests"):
+        for row in response_rows(answer, "requests"):
             ended = datetime.fromtimestamp(row["finished_s"], UTC).isoformat(
                 timespec="milliseconds"
             )
@@ -102,7 +109,7 @@ def _pages(
         asyncio.run(clock.sleep(FOLLOW_INTERVAL_S))
         after = ("after", str(answer["next_after"]))
         answer = call_api("GET", path, endpoint=endpoint, console=console, query=(*query, after))
-        if rows_of(answer, member):
+        if response_rows(answer, member):
             yield answer
 
 

@@ -13,8 +13,8 @@ from rich.markup import escape
 from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
 from node.cli.client import RequestFailed
 from node.cli.status import format_bytes, format_duration
-from node.cli.terminal_output import screen, table
-from node.runtime.system import SystemClock
+from node.cli.terminal_output import borderless_table, plain_console
+from node.runtime.system_resources import SystemClock
 
 MIGRATION_POLL_S = 2.0
 MIGRATION_STALL_TIMEOUT_S = 120.0  # the command gives up on a task that is blocked for this long
@@ -138,7 +138,7 @@ def _planned(source: str, bucket: str, into: str, where: dict[str, Any]) -> dict
 
 
 def _show_plans(plans: list[dict[str, Any]]) -> None:
-    terminal = screen()
+    terminal = plain_console()
     for one in plans:
         what = "all versions" if one["versioned"] else "objects"
         settings = f"; settings: {', '.join(one['carried'])}" if one["carried"] else ""
@@ -167,11 +167,11 @@ def status(
     if as_json:
         print_json(answer)
         return
-    terminal = screen()
+    terminal = plain_console()
     if not rows:
         terminal.print("no bucket is being migrated")
         return
-    shown = table("bucket", "source", "state", "versions", "size", "rate", "left")
+    shown = borderless_table("bucket", "source", "state", "versions", "size", "rate", "left")
     for row in rows:
         shown.add_row(row["bucket"], row["source"], _state(row), *_progress(row))
     terminal.print(shown)
@@ -362,7 +362,7 @@ def _run_task(
                     f"{bucket} is blocked: {row['waits']}. The task resumes automatically when this is resolved"
                 )
     report: dict[str, Any] = row["reports"][task]
-    _show_reports(bucket, {task: report}, screen())
+    _show_reports(bucket, {task: report}, plain_console())
     return report
 
 

@@ -21,7 +21,7 @@ from node.limits import (
     REPAIR_RUN_S,
     REPAIR_STATUS_DELAY_S,
 )
-from node.runtime.system import SystemClock
+from node.runtime.system_resources import SystemClock
 
 NODE_STOP_TIMEOUT_S = 15.0
 

@@ -12,7 +12,7 @@ from erasure.sites import pool_parity
 from erasure.survival import survival
 from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
 from node.cli.status import format_bytes, format_duration
-from node.cli.terminal_output import screen, table
+from node.cli.terminal_output import borderless_table, plain_console
 
 Number = Annotated[int, typer.Argument(help="Pool number, as shown by `holdfast pool list`.")]
 
@@ -30,7 +30,7 @@ def _list(
     if as_json:
         print_json(answer)
     else:
-        print_pools(answer, screen())
+        print_pools(answer, plain_console())
 
 
 def _add(
@@ -51,7 +51,7 @@ def _add(
     before = call_api("GET", "/pools", endpoint=endpoint, console=console)
     _check_tolerance(before.get("pools", []), parity, weaker=weaker)
     answer = call_api("POST", "/pools", {"parity": parity}, endpoint=endpoint, console=console)
-    print_pools(answer, screen())
+    print_pools(answer, plain_console())
 
 
 def _check_tolerance(pools: list[dict[str, Any]], parity: int | None, *, weaker: bool) -> None:
@@ -95,7 +95,7 @@ def _drain(
     """Move all objects of a pool to the others, so that it can be removed."""
     body = {"force": force}
     answer = call_api("POST", f"/pools/{number}/drain", body, endpoint=endpoint, console=console)
-    print_pools(answer, screen())
+    print_pools(answer, plain_console())
 
 
 def _remove(number: Number, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
@@ -106,7 +106,7 @@ def _remove(number: Number, endpoint: Endpoint = None, console: ConsoleOption = 
 
 def print_pools(answer: dict[str, Any], console: Console) -> None:
     """Prints a response of GET /admin/v1/pools."""
-    shown = table("pool", "state", "share", "free", "total", "drives", "parity", "nodes")
+    shown = borderless_table("pool", "state", "share", "free", "total", "drives", "parity", "nodes")
     for pool in answer.get("pools", []):
         nodes = pool.get("nodes", [])
         shown.add_row(

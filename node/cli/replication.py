@@ -8,8 +8,8 @@ from urllib.parse import quote
 
 from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
 from node.cli.status import format_duration
-from node.cli.terminal_output import screen
-from node.runtime.system import SystemClock
+from node.cli.terminal_output import plain_console
+from node.runtime.system_resources import SystemClock
 
 RESYNC_POLL_S = 2.0
 RESYNC_STALL_TIMEOUT_S = 60.0  # the command stops following a resync that is blocked for this long
@@ -34,7 +34,7 @@ def _resync(
     Shows progress on a terminal. The resync continues if you interrupt this command; see `replication status`.
     """
     answer = call_api("POST", f"{_path(bucket)}/resync", endpoint=endpoint, console=console)
-    terminal = screen()
+    terminal = plain_console()
     if terminal.is_terminal and not as_json:
         clock = SystemClock()
         progressed_at = clock.monotonic()
@@ -66,7 +66,7 @@ def _show(answer: dict[str, Any], as_json: bool) -> None:
     if as_json:
         print_json(answer)
         return
-    terminal = screen()
+    terminal = plain_console()
     for row in answer["destinations"]:
         oldest = f", oldest {format_duration(row['oldest_s'])}" if row["waiting"] else ""
         terminal.print(f"{row['name']}: {row['waiting']:,} versions pending{oldest}", markup=False)

@@ -13,8 +13,8 @@ from rich.text import Text
 from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
 from node.cli.client import RequestFailed
 from node.cli.status import format_bytes
-from node.cli.terminal_output import screen, table
-from node.runtime.system import SystemClock
+from node.cli.terminal_output import borderless_table, plain_console
+from node.runtime.system_resources import SystemClock
 
 SCRUB_POLL_INTERVAL_S = 1.0
 SCRUB_STALL_TIMEOUT_S = (
@@ -82,7 +82,7 @@ def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -
 
 
 def _show(answer: dict[str, Any], faults: int) -> None:
-    shown = table("drive", "keys", "read", "errors")
+    shown = borderless_table("drive", "keys", "read", "errors")
     unread = [drive["drive"] for drive in answer["drives"] if not drive.get("online")]
     for drive in answer["drives"]:
         shown.add_row(
@@ -91,7 +91,7 @@ def _show(answer: dict[str, Any], faults: int) -> None:
             format_bytes(drive.get("size_bytes", 0)),
             str(drive.get("faults", 0)),
         )
-    terminal = screen()
+    terminal = plain_console()
     terminal.print(shown)
     if faults:
         terminal.print(

@@ -8,7 +8,7 @@ from typing import Any
 from rich.console import Console
 from rich.text import Text
 
-from node.cli.terminal_output import table
+from node.cli.terminal_output import borderless_table
 
 _BAD = frozenset({"offline", "condemned", "hung", "foreign", "wrong", "corrupt"})
 # Display names of the admin API's node states.
@@ -73,7 +73,7 @@ def _print_head(answer: dict[str, Any], console: Console) -> None:
 def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
     heads = ["node", "state", "since", "round trip", "breakers", "drives"]
     with_sites = any(node.get("site") for node in nodes)
-    shown = table(*heads, *(["site"] if with_sites else []))
+    shown = borderless_table(*heads, *(["site"] if with_sites else []))
     for node in nodes:
         drives = node.get("drives", [])
         online = sum(drive.get("state") == "online" for drive in drives)
@@ -93,7 +93,7 @@ def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
 
 
 def _print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
-    shown = table("drive", "set", "state", "free", "total", "last scrub")
+    shown = borderless_table("drive", "set", "state", "free", "total", "last scrub")
     for node in nodes:
         for drive in node.get("drives", []):
             shown.add_row(
@@ -134,7 +134,7 @@ def _scrub(drive: dict[str, Any]) -> str:
 
 
 def _print_sets(sets: list[dict[str, Any]], console: Console) -> None:
-    shown = table(
+    shown = borderless_table(
         "set", "online", "stripe", "read tolerance", "write tolerance", "write redundancy"
     )
     for row in sets:

@@ -16,7 +16,7 @@ import typer
 from node.cli.admin_requests import ConsoleOption, Endpoint, call_api, fetch_all_pages
 from node.cli.client import RequestFailed
 from node.errors import ConfigError
-from node.runtime.system import SystemClock
+from node.runtime.system_resources import SystemClock
 
 # Cluster-wide reports, which the contacted node provides.
 _CLUSTER_REPORTS = {

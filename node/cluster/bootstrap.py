@@ -37,17 +37,17 @@ from node.cluster.topology import parity_for
 from node.config.settings import Settings
 from node.drives.format import ID_BYTES, Format, FormatError, PoolState, new_format, new_pool
 from node.drives.startup_classification import (
-    DriveClass,
     DriveProbe,
+    DriveStartupState,
     ProbeSummary,
     classify_drives,
-    listed_drives,
-    replacements,
+    configured_drives,
+    node_replacements,
 )
 from node.errors import ClientError, Unavailable
 from node.limits import BOOTSTRAP_REPORT_S, BOOTSTRAP_TIMEOUT_S
 from node.observe.log import Log
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 
 BOOTSTRAP_RETRY_S = 0.5
 _REMINDED_S = 12 * BOOTSTRAP_REPORT_S  # interval for repeating an unchanged report
@@ -78,8 +78,10 @@ class Bootstrap:
         self._rng = rng
         self._may_be_taken = may_be_taken
         self._log = log
-        self._mine = [place for place in listed_drives(settings) if place.node == settings.node]
-        self._others = [place for place in listed_drives(settings) if place.node != settings.node]
+        self._mine = [place for place in configured_drives(settings) if place.node == settings.node]
+        self._others = [
+            place for place in configured_drives(settings) if place.node != settings.node
+        ]
         self._accepted: set[int] = set()
         self._reported: tuple[set[str], float] = (set(), 0.0)
         self._listeners: list[OnChange] = []
@@ -100,7 +102,7 @@ class Bootstrap:
 
     def is_empty(self, drive: int) -> bool:
         """Returns whether a drive was empty at the last probe."""
-        return any(f.drive == drive and f.kind is DriveClass.EMPTY for f in self.local)
+        return any(f.drive == drive and f.kind is DriveStartupState.EMPTY for f in self.local)
 
     # ---- start -------------------------------------------------------------------------------------
     async def run(self) -> Format:
@@ -166,10 +168,10 @@ class Bootstrap:
         me = self._settings.node
         if self._is_mine(cluster):
             return cluster
-        if any(finding.kind is DriveClass.FOREIGN for finding in self.local):
+        if any(finding.kind is DriveStartupState.FOREIGN for finding in self.local):
             self.waiting_for = self._obstacles(ProbeSummary(findings=self.local, cluster=cluster))
             return None
-        olds = [old for old, new in replacements(self._settings, cluster) if new == me]
+        olds = [old for old, new in node_replacements(self._settings, cluster) if new == me]
         command = f"holdfast node replace {olds[0]} {me}" if olds else "holdfast pool add"
         self.waiting_for = (
             f"{me} is listed but not yet part of the cluster: when every node has this volume "
@@ -178,7 +180,7 @@ class Bootstrap:
         return None
 
     def _obstacles(self, *views: ProbeSummary) -> tuple[str, ...]:
-        kinds = (DriveClass.SILENT, DriveClass.FOREIGN)
+        kinds = (DriveStartupState.SILENT, DriveStartupState.FOREIGN)
         return tuple(str(f) for view in views for f in view.findings if f.kind in kinds)
 
     async def _form(self, mine: ProbeSummary, others: ProbeSummary) -> Format | None:
@@ -187,7 +189,7 @@ class Bootstrap:
             return None
         plan = others.cluster or self._new_plan()  # `others` includes what local drives hold
         every = [f for f in mine.findings + others.findings if plan.has(f.node, f.drive)]
-        empty = [finding for finding in every if finding.kind is DriveClass.EMPTY]
+        empty = [finding for finding in every if finding.kind is DriveStartupState.EMPTY]
         self._log.info(
             "cluster bootstrap started", cluster_id=plan.cluster_id, drives_left=len(empty)
         )
@@ -249,7 +251,7 @@ class Bootstrap:
         finally:
             self._accepted.discard(drive)
         finding = self.local[drive]
-        if finding.kind is not DriveClass.OURS:
+        if finding.kind is not DriveStartupState.OURS:
             raise ClientError(f"the drive cannot be accepted: {finding}")
         return finding
 
@@ -275,7 +277,9 @@ class Bootstrap:
         """The newest revision that is stored on all of this node's working drives."""
         if self.cluster is None:
             return 0
-        stored = [f.format.revision for f in self.local if f.kind is DriveClass.OURS and f.format]
+        stored = [
+            f.format.revision for f in self.local if f.kind is DriveStartupState.OURS and f.format
+        ]
         return min(stored, default=self.cluster.revision)
 
     async def store(self) -> None:
@@ -301,7 +305,7 @@ class Bootstrap:
                 )
             failed = await self._store(cluster)
             if failed and len(failed) == sum(
-                finding.kind is DriveClass.OURS for finding in self.local
+                finding.kind is DriveStartupState.OURS for finding in self.local
             ):
                 raise Unavailable(
                     f"no drive of this node could store the change: {'; '.join(failed)}"
@@ -342,11 +346,15 @@ class Bootstrap:
         if self.cluster is not None:
             cluster = cluster.merged(self.cluster)
         for finding in before:
-            if finding.kind is DriveClass.EMPTY and await self._may_take(finding):
+            if finding.kind is DriveStartupState.EMPTY and await self._may_take(finding):
                 cluster = await self._enroll(finding, cluster)
         await self._store(cluster)
-        self.left_empty = frozenset(f.drive for f in self.local if f.kind is DriveClass.EMPTY)
-        self.waiting_for = tuple(_left_out(f) for f in self.local if f.kind is not DriveClass.OURS)
+        self.left_empty = frozenset(
+            f.drive for f in self.local if f.kind is DriveStartupState.EMPTY
+        )
+        self.waiting_for = tuple(
+            _left_out(f) for f in self.local if f.kind is not DriveStartupState.OURS
+        )
         self._adopt(cluster)
 
     async def _store(self, cluster: Format) -> tuple[str, ...]:
@@ -388,7 +396,7 @@ class Bootstrap:
             return cluster
         self._log.info("empty drive enrolled", path=finding.path, drive_id=drive_id)
         stored = fresh.for_drive(finding.node, finding.drive, PoolState.FORMED)
-        ours = replace(finding, kind=DriveClass.OURS, reason="", format=stored)
+        ours = replace(finding, kind=DriveStartupState.OURS, reason="", format=stored)
         self.local = tuple(ours if f is finding else f for f in self.local)
         return fresh
 
@@ -415,7 +423,7 @@ class Bootstrap:
 
 
 def _left_out(finding: DriveProbe) -> str:
-    if finding.kind is not DriveClass.EMPTY:
+    if finding.kind is not DriveStartupState.EMPTY:
         return str(finding)
     return (
         f"{finding} in a formed cluster and not a separate mount: mount the drive, or run "

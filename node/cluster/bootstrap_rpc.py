@@ -13,7 +13,7 @@ import msgspec
 
 from node.cluster.bootstrap import Bootstrap
 from node.cluster.rollback_check import RollbackCheck, WatermarkExchange
-from node.cluster.topology import Fingerprint, compare, fingerprint
+from node.cluster.topology import Fingerprint, fingerprint, fingerprint_mismatches
 from node.drives.format import Format, FormatError, decode_format, encode_format
 from node.drives.gate import DriveGate
 from node.errors import ClientError, DriveFailed, TargetFailed
@@ -36,7 +36,7 @@ class WriteFormatRequest(msgspec.Struct, array_like=True, frozen=True, tag=2):
     data: bytes
 
 
-class Hello(msgspec.Struct, array_like=True, frozen=True, tag=3):
+class HandshakeMessage(msgspec.Struct, array_like=True, frozen=True, tag=3):
     """The handshake request and response. `fingerprint` is None while the sender knows no cluster."""
 
     fingerprint: Fingerprint | None
@@ -45,9 +45,9 @@ class Hello(msgspec.Struct, array_like=True, frozen=True, tag=3):
 
 _encoder = msgspec.msgpack.Encoder()
 _question = msgspec.msgpack.Decoder(
-    ReadFormatRequest | WriteFormatRequest | Hello | WatermarkExchange
+    ReadFormatRequest | WriteFormatRequest | HandshakeMessage | WatermarkExchange
 )
-_hello = msgspec.msgpack.Decoder(Hello)
+_hello = msgspec.msgpack.Decoder(HandshakeMessage)
 
 
 class ClusterDriveAccess:
@@ -102,7 +102,7 @@ class Handshake:
         self._forming = forming
         self._rollback_check = rollback_check  # set once the cluster is known
         self._differences: dict[str, tuple[str, ...]] = {}
-        self._met: dict[str, tuple[Format, Hello]] = {}  # last compared: (own, peer's)
+        self._met: dict[str, tuple[Format, HandshakeMessage]] = {}  # last compared: (own, peer's)
 
     def differences(self) -> dict[str, tuple[str, ...]]:
         """Returns the incompatible peers, with reasons. This node is not ready while there are any."""
@@ -132,7 +132,7 @@ class Handshake:
             return _encoder.encode(
                 rollback_check.handle(peer, question) if rollback_check else nothing_yet
             )
-        if isinstance(question, Hello):
+        if isinstance(question, HandshakeMessage):
             self._meet(peer, question)
             return _encoder.encode(self._hello())
         op: drive_ops.FormatRead | drive_ops.FormatWrite = drive_ops.FormatRead()
@@ -152,13 +152,13 @@ class Handshake:
         except DriveFailed as error:
             return drive_ops.encode(drive_ops.Failed(error.fault, error.detail))
 
-    def _hello(self) -> Hello:
+    def _hello(self) -> HandshakeMessage:
         cluster = self._forming.cluster
         if cluster is None:
-            return Hello(None)
-        return Hello(fingerprint(cluster, self._me), encode_format(cluster))
+            return HandshakeMessage(None)
+        return HandshakeMessage(fingerprint(cluster, self._me), encode_format(cluster))
 
-    def _meet(self, peer: str, hello: Hello) -> None:
+    def _meet(self, peer: str, hello: HandshakeMessage) -> None:
         cluster = self._forming.cluster
         if hello.fingerprint is None:
             return
@@ -168,7 +168,7 @@ class Handshake:
                 return  # unchanged
             self._met[peer] = (cluster, hello)
         mine = hello.fingerprint if cluster is None else fingerprint(cluster, self._me)
-        found = compare(mine, hello.fingerprint)
+        found = fingerprint_mismatches(mine, hello.fingerprint)
         self._differences[peer] = tuple(found)
         if not found:
             try:

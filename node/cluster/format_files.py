@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from node.drives.format import Format, PoolState, encode_format
-from node.drives.startup_classification import Answer, DriveProbe, ListedDrive
+from node.drives.startup_classification import Answer, ConfiguredDrive, DriveProbe
 from node.errors import HoldfastError
 from node.limits import BOOTSTRAP_TIMEOUT_S
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 
 class DriveAccess(Protocol):
@@ -31,10 +31,10 @@ class FormatFiles:
         self._access = access
         self._clock = clock
 
-    async def read(self, asked: Sequence[ListedDrive]) -> list[Answer]:
+    async def read(self, asked: Sequence[ConfiguredDrive]) -> list[Answer]:
         deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
 
-        async def one(place: ListedDrive) -> Answer:
+        async def one(place: ConfiguredDrive) -> Answer:
             try:
                 return await self._access.read(place.node, place.drive, deadline=deadline)
             except HoldfastError as error:

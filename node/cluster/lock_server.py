@@ -23,7 +23,7 @@ from node.errors import TargetFailed
 from node.limits import LOCK_LEASE_S, LOCK_TABLE_ENTRIES
 from node.rpc.client import PeerClient
 from node.rpc.methods import Method
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 LOCK_TICK_S = 0.1
 LOCK_WAITERS_PER_KEY = 256
@@ -58,7 +58,7 @@ class LockServer:
             max_waiters=LOCK_WAITERS_PER_KEY,
         )
         self._driver = LockServerDriver(locks.server.LockServer(self.table), clock)
-        self.transport = PeerLocks(me, self, peers, clock)
+        self.transport = PeerLockTransport(me, self, peers, clock)
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
@@ -130,7 +130,7 @@ class LockServer:
             self._driver.node_incarnation(peer, incarnation)
 
 
-class PeerLocks:
+class PeerLockTransport:
     """Implements `LockTransport`: calls the local server directly and the others over the lock lane."""
 
     def __init__(self, me: str, server: LockServer, peers: PeerClient, clock: Clock) -> None:

@@ -32,7 +32,7 @@ from node.rpc.client import PeerClient
 from node.rpc.errors import BAD_MESSAGE, STALE_INCARNATION, UNKNOWN_NODE, WRONG_TARGET, PeerRefused
 from node.rpc.link import Identity
 from node.rpc.wire.holdfast import peer_pb2 as pb
-from node.runtime.ports import Clock, HeartbeatSender
+from node.runtime.interfaces import Clock, HeartbeatSender
 from node.runtime.scheduling import aligned_delay
 
 __all__ = ["Membership", "PeerState", "PeerStatus"]

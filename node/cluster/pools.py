@@ -38,11 +38,11 @@ from node.drives.format import (
     encode_format,
     new_pool,
 )
-from node.drives.startup_classification import replacements
+from node.drives.startup_classification import node_replacements
 from node.errors import ClientError, HoldfastError, Unavailable
 from node.limits import BOOTSTRAP_TIMEOUT_S, POOLS_STEP_S
 from node.observe.log import Log
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 
 # Heartbeat fields.
 LEVEL = "feature_level"  # a node that omits it has the oldest level
@@ -141,7 +141,7 @@ class PoolManager:
             known = self._known()
             if old not in known.nodes:
                 raise ClientError(f"{old} is not a node of the cluster: {', '.join(known.nodes)}")
-            if (old, new) not in replacements(self._settings, known):
+            if (old, new) not in node_replacements(self._settings, known):
                 raise ClientError(
                     f"this node does not list {new} instead of {old}: replace {old} with "
                     f"{new} in HOLDFAST_VOLUMES on every node, start {new}, and restart the "

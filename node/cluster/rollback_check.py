@@ -31,7 +31,7 @@ from node.protocol import drive_ops, watermarks
 from node.protocol.drive_ops import Watermark
 from node.rpc.client import PeerClient
 from node.rpc.methods import Method
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 WATERMARK_TIMEOUT_S = 1.0
 

@@ -16,7 +16,7 @@ from erasure.sites import pool_parity
 from node.config.settings import ConfiguredPool, Settings
 from node.config.volumes import site_names
 from node.drives.format import Format, Pool
-from node.drives.startup_classification import listed_drives
+from node.drives.startup_classification import configured_drives
 
 # Incremented for every change that nodes of different versions would misinterpret.
 PROTOCOL_VERSION = 1
@@ -131,7 +131,7 @@ class Topology:
 
 def build_topology(settings: Settings, cluster: Format) -> Topology:
     """Builds the topology of a formed cluster. `cluster` must already be validated against the settings."""
-    listed = {(place.node, place.drive): place.path for place in listed_drives(settings)}
+    listed = {(place.node, place.drive): place.path for place in configured_drives(settings)}
     sets: list[ErasureSet] = []
     first_index = 0
     for number, pool in enumerate(cluster.pools):
@@ -224,7 +224,7 @@ def topology_hash(cluster: Format) -> str:
     return blake2b(shape, digest_size=16).hexdigest()
 
 
-def compare(mine: Fingerprint, theirs: Fingerprint) -> list[str]:
+def fingerprint_mismatches(mine: Fingerprint, theirs: Fingerprint) -> list[str]:
     """Returns one message for each difference that makes two nodes incompatible."""
     peer = theirs.node
     if mine.protocol != theirs.protocol:

@@ -21,7 +21,7 @@ from node.config.options import BY_NAME, Address, OpenIdLogin, RemoteTargetConfi
 from node.config.sources import ResolvedSettings, SettingValue, environment, resolve
 from node.config.tls import TlsFiles
 from node.config.volumes import LOCAL_HOST, Volume, join_address, node_names, site_names
-from node.config.workers import default_memory_limit, default_workers, memory_problem
+from node.config.workers import default_memory_limit, default_workers, memory_limit_error
 from node.errors import ConfigError
 from node.limits import MIB, MIN_PASSWORD_CHARACTERS
 
@@ -111,7 +111,7 @@ class Settings:
     @property
     def pools(self) -> tuple[ConfiguredPool, ...]:
         """The configured pools, in order. The drive format records which of them the cluster has adopted."""
-        return listed_pools(self.volumes)
+        return group_into_pools(self.volumes)
 
     @property
     def alone(self) -> bool:
@@ -174,7 +174,7 @@ def build(resolved: ResolvedSettings) -> Settings:
     if resolved.values["memory_limit"].text is None:
         parsed["memory_limit"] = default_memory_limit(parsed["workers"])
     if parsed["workers"] and parsed["memory_limit"]:
-        problems += filter(None, [memory_problem(parsed["workers"], parsed["memory_limit"])])
+        problems += filter(None, [memory_limit_error(parsed["workers"], parsed["memory_limit"])])
     if problems:
         raise InvalidConfig(tuple(problems))
     assert volumes is not None and node is not None
@@ -266,7 +266,7 @@ def _choose_node(volumes: tuple[Volume, ...], node: str | None, problems: list[s
     return None
 
 
-def listed_pools(volumes: tuple[Volume, ...]) -> tuple[ConfiguredPool, ...]:
+def group_into_pools(volumes: tuple[Volume, ...]) -> tuple[ConfiguredPool, ...]:
     """Groups a validated volume list into pools. All nodes of a pool have the same number of drives."""
     pools = []
     for _, members in groupby(volumes, key=lambda volume: volume.pool):

@@ -46,7 +46,7 @@ def decode(data: bytes) -> str:
     """Like `read`, for bytes in memory."""
     if len(data) > MAX_CONFIG_BYTES:
         raise ValueError(f"it is too large: the limit is {MAX_CONFIG_BYTES} bytes")
-    encoding = encoding_of(data) or "utf-8"
+    encoding = encoding_from_bom(data) or "utf-8"
     try:
         text = data.decode(encoding)
     except UnicodeDecodeError as error:
@@ -56,7 +56,7 @@ def decode(data: bytes) -> str:
     return re.sub("\r\n?", "\n", text)
 
 
-def encoding_of(data: bytes) -> str:
+def encoding_from_bom(data: bytes) -> str:
     """Returns the encoding that the byte order mark indicates, or "" if there is none."""
     return next((name for mark, name in _MARKS if data.startswith(mark)), "")
 

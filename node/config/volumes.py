@@ -102,7 +102,7 @@ def site_names(volumes: Iterable[Volume]) -> dict[str, str]:
     return {volume.node: volume.site for volume in volumes if volume.site}
 
 
-def digest_of(volumes: Iterable[Volume]) -> int:
+def volume_list_hash(volumes: Iterable[Volume]) -> int:
     """Returns a 56-bit hash of the list, which nodes compare in heartbeats."""
     text = "\n".join(
         f"{volume.pool} {volume}" + (f" {volume.site}" if volume.site else "") for volume in volumes

@@ -21,7 +21,7 @@ def max_workers_for(memory_bytes: int) -> int:
     return max(1, (memory_bytes - MIN_MEMORY_BYTES) // WORKER_SHARE_BYTES)
 
 
-def memory_problem(workers: int, memory_bytes: int) -> str:
+def memory_limit_error(workers: int, memory_bytes: int) -> str:
     """Returns an error message if the memory limit is too low for this many workers, else ""."""
     if workers <= max_workers_for(memory_bytes):
         return ""

@@ -15,7 +15,7 @@ from starlette.exceptions import HTTPException
 from iam.errors import IamError
 from node.admin_api.access import AccessControl
 from node.admin_api.errors import ErrorInfo, NotLoggedIn, translate
-from node.admin_api.ports import BucketAdmin, ClusterView, Identity, Migrations
+from node.admin_api.interfaces import BucketAdmin, ClusterView, Identity, Migrations
 from node.admin_api.revoked_sessions import RevokedSessions
 from node.admin_api.routes import router as api
 from node.admin_api.services import Services
@@ -23,16 +23,22 @@ from node.config.settings import Settings
 from node.console.json_api import json_router
 from node.console.middleware import RequestMiddleware
 from node.console.pages import bucket_pages, cluster_pages, identity_pages
-from node.console.pages.rendering import PageModule, Pages, is_page, page_router, to_login
-from node.console.presigned_urls import add_links
-from node.console.s3_operations import add_operations
+from node.console.pages.rendering import (
+    PageModule,
+    Pages,
+    is_html_path,
+    page_router,
+    redirect_to_login,
+)
+from node.console.presigned_urls import add_presign_route
+from node.console.s3_operations import add_s3_operation_route
 from node.errors import HoldfastError
 from node.guard.guard import Guard
 from node.http.asgi import Receive, Scope, Send
 from node.iam_api.local_client import LocalIamClient
-from node.identity.ports import Documents
+from node.identity.interfaces import Documents
 from node.observe.metrics.requests import RequestMetrics
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 from node.s3.local_client import LocalS3Client
 
 PAGES: tuple[PageModule, ...] = (
@@ -126,21 +132,21 @@ def _add_schema(app: FastAPI) -> None:
 
 def _storage_router(services: Services, access: AccessControl) -> APIRouter:
     router = APIRouter(prefix="/api")
-    add_operations(router, services, access)
-    add_links(router, services, access)
+    add_s3_operation_route(router, services, access)
+    add_presign_route(router, services, access)
     return router
 
 
 def _add_error_handlers(app: FastAPI, pages: Pages) -> None:
     def answer(request: Request, fault: ErrorInfo) -> Response:
-        if is_page(request.url.path):
+        if is_html_path(request.url.path):
             return pages.fault(request, fault)
         headers = {"retry-after": str(fault.retry_after_s)} if fault.retry_after_s else None
         return JSONResponse(fault.json_body, status_code=fault.status, headers=headers)
 
     async def foreseen(request: Request, error: Exception) -> Response:
-        if isinstance(error, NotLoggedIn) and is_page(request.url.path):
-            return to_login(request)
+        if isinstance(error, NotLoggedIn) and is_html_path(request.url.path):
+            return redirect_to_login(request)
         fault = translate(error)
         if fault is None:
             raise error

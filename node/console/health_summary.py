@@ -78,13 +78,13 @@ def _fault_tolerance(sets: tuple[ErasureSet, ...]) -> str:
 
 def _may_lose(drives: int, per_node: int) -> str:
     if drives < 0:
-        return f"need {count(-drives, 'more drive')}"
+        return f"need {format_count(-drives, 'more drive')}"
     if drives == 0:
         return "tolerate no further failure"
     nodes = drives // max(per_node, 1)
     if nodes == 0 or per_node == 1:
-        return f"tolerate {count(drives, 'drive failure')}"
-    return f"tolerate {count(nodes, 'node failure')} ({count(drives, 'drive')})"
+        return f"tolerate {format_count(drives, 'drive failure')}"
+    return f"tolerate {format_count(nodes, 'node failure')} ({format_count(drives, 'drive')})"
 
 
 def _nodes(status: Cluster) -> list[str]:
@@ -106,7 +106,7 @@ def _nodes(status: Cluster) -> list[str]:
 def _state(node: Node, what: str) -> str:
     if node.since_s is None:
         return f"{node.name} is {what}"
-    return f"{node.name} has been {what} for {duration(node.since_s)}"
+    return f"{node.name} has been {what} for {format_duration(node.since_s)}"
 
 
 def _notices(status: Cluster) -> list[str]:
@@ -134,34 +134,36 @@ def _repair(status: Cluster) -> list[str]:
     repair = status.repair
     lines = []
     if repair.queue:
-        line = f"{count(repair.queue, 'object')} being repaired"
+        line = f"{format_count(repair.queue, 'object')} being repaired"
         if repair.paused:
-            line = f"repair is paused with {count(repair.queue, 'object')} queued"
+            line = f"repair is paused with {format_count(repair.queue, 'object')} queued"
         elif repair.eta_s is not None:
-            line += f", about {duration(repair.eta_s)} left"
+            line += f", about {format_duration(repair.eta_s)} left"
         lines.append(line)
     elif repair.paused:
         lines.append("repair is paused")
     for fill in repair.fills:
         line = f"{fill.node}{fill.path} is being rebuilt"
-        lines.append(line if fill.eta_s is None else f"{line}, about {duration(fill.eta_s)} left")
+        lines.append(
+            line if fill.eta_s is None else f"{line}, about {format_duration(fill.eta_s)} left"
+        )
     # Heartbeats report a replaced drive before its node reports the progress.
     if not repair.fills and (rebuilding := sum(each.rebuilding for each in status.sets)):
-        lines.append(f"{count(rebuilding, 'drive')} being rebuilt")
+        lines.append(f"{format_count(rebuilding, 'drive')} being rebuilt")
     census = repair.census
     if census is not None and census.finished_s and not census.whole and not repair.queue:
         lines.append("the last redundancy scan found objects with missing shards")
     # Every write is briefly in doubt, so only old ones are reported.
     if repair.undecided and repair.undecided_oldest_s >= RESOLVE_AFTER_S:
-        lines.append(f"{count(repair.undecided, 'write')} in doubt")
+        lines.append(f"{format_count(repair.undecided, 'write')} in doubt")
     return lines
 
 
-def count(number: int, what: str) -> str:
+def format_count(number: int, what: str) -> str:
     return f"{number:,} {what}{'' if number == 1 else 's'}"
 
 
-def duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Formats a duration, such as "8 s", "3 min", "2 h" or "5 d"."""
     for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
         if seconds >= 2 * length:
@@ -169,7 +171,7 @@ def duration(seconds: float) -> str:
     return f"{seconds:.0f} s"
 
 
-def size(count_bytes: float) -> str:
+def format_size(count_bytes: float) -> str:
     """Formats a size, such as "3.1 GiB"."""
     value = float(count_bytes)
     if value < 1024:

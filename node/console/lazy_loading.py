@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from node.runtime.ports import Cpu
+from node.runtime.interfaces import Cpu
 
 if TYPE_CHECKING:
     from node.http.asgi import Receive, Scope, Send  # imports all the models

@@ -21,7 +21,7 @@ from node.http.asgi import ABORT, Message, Receive, Scope, Send
 from node.observe import audit
 from node.observe.log import request_id as request_ids
 from node.observe.metrics.requests import RequestMetrics
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 
 REQUEST_ID = "holdfast.request"  # ASGI scope key
 
@@ -60,7 +60,7 @@ _ARCHIVES = (
 _LONG = ("/operations/CopyObject", "/operations/CompleteMultipartUpload")
 
 
-def policy_name(method: str, path: str) -> str:
+def guard_policy_name(method: str, path: str) -> str:
     """Returns the name of the timeout and concurrency policy in `ADMIN` that applies to a request."""
     if path.startswith("/api/buckets/"):
         if path.endswith("/object") and method != "DELETE":
@@ -107,7 +107,7 @@ class RequestMiddleware:
         self._log = log
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        row = policy_name(scope["method"], scope["path"])
+        row = guard_policy_name(scope["method"], scope["path"])
         began = self._clock.monotonic()
         request_id = scope[REQUEST_ID] = self._rng.bytes(8).hex().upper()
         request_ids.set(request_id)  # each request is a task with its own context

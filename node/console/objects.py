@@ -16,9 +16,9 @@ from iam.model import owner_shown
 from node import limits
 from node.admin_api import models
 from node.admin_api.access import AccessControl, Requester
-from node.admin_api.routes.buckets import bucket_of, visible_buckets
-from node.admin_api.services import Services, deadline_of
-from node.console.transfer import Download, announced_size, transfer_s
+from node.admin_api.routes.buckets import bucket_model, visible_buckets
+from node.admin_api.services import Services, request_deadline
+from node.console.transfer import Download, required_content_length, transfer_timeout_s
 from node.console.zip_download import ZipDownload, check_readable, names_in_archive
 from node.errors import CodedError
 from node.model.objects import MetadataEdit, ObjectReader
@@ -45,7 +45,7 @@ def add_bucket_routes(router: APIRouter, services: Services, access: AccessContr
     async def create(request: Request, new: models.NewBucket) -> models.Bucket:
         requester = await access.authenticate(request)
         made = await data.create_bucket(
-            request.scope, requester.caller, new.name, deadline=deadline_of(request)
+            request.scope, requester.caller, new.name, deadline=request_deadline(request)
         )
         return models.Bucket(
             name=made.name, created_s=made.created_s, owner=owner_shown(made.owner)
@@ -54,16 +54,16 @@ def add_bucket_routes(router: APIRouter, services: Services, access: AccessContr
     @router.get("/buckets/{bucket}")
     async def one(request: Request, bucket: str) -> models.Bucket:
         """Returns the bucket's quota and whether it is public, without its usage."""
-        requester, deadline = await access.authenticate(request), deadline_of(request)
+        requester, deadline = await access.authenticate(request), request_deadline(request)
         info = await data.bucket(request.scope, requester.caller, bucket, deadline=deadline)
-        return await bucket_of(services, info, None, deadline)
+        return await bucket_model(services, info, None, deadline)
 
     @router.post("/buckets/{bucket}/check-master-key", status_code=204)
     async def check_master_key(request: Request, bucket: str, key: Key) -> None:
         """Fails if uploads could not be encrypted under the master key. Stores nothing."""
         requester = await access.authenticate(request)
         await data.check_master_key(
-            request.scope, requester.caller, bucket, key, deadline=deadline_of(request)
+            request.scope, requester.caller, bucket, key, deadline=request_deadline(request)
         )
 
     @router.delete("/buckets/{bucket}", status_code=204)
@@ -71,7 +71,7 @@ def add_bucket_routes(router: APIRouter, services: Services, access: AccessContr
         """Deletes an empty bucket."""
         requester = await access.authenticate(request)
         await data.delete_bucket(
-            request.scope, requester.caller, bucket, deadline=deadline_of(request)
+            request.scope, requester.caller, bucket, deadline=request_deadline(request)
         )
 
 
@@ -93,7 +93,7 @@ async def list_page(
         delimiter=delimiter,
         after=after,
         limit=limits.CONSOLE_PAGE,
-        deadline=deadline_of(request),
+        deadline=request_deadline(request),
     )
     return models.Objects(
         prefixes=page.common_prefixes,
@@ -142,7 +142,7 @@ def add_object_routes(router: APIRouter, services: Services, access: AccessContr
     ) -> models.UploadResult:
         """Streams the request body into an object or a part of a multipart upload."""
         requester = await access.authenticate(request)
-        size = announced_size(request)
+        size = required_content_length(request)
         etag = await data.put(
             request.scope,
             requester.caller,
@@ -151,7 +151,7 @@ def add_object_routes(router: APIRouter, services: Services, access: AccessContr
             request.receive,
             upload_id=upload_id,
             part=part,
-            deadline=clock.monotonic() + transfer_s(size),
+            deadline=clock.monotonic() + transfer_timeout_s(size),
         )
         return models.UploadResult(key=key, size=size, etag=etag)
 
@@ -164,7 +164,7 @@ def add_object_routes(router: APIRouter, services: Services, access: AccessContr
             bucket,
             key,
             version=version,
-            deadline=deadline_of(request),
+            deadline=request_deadline(request),
         )
 
     @router.post("/buckets/{bucket}/rewrite", status_code=204)

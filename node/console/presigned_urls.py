@@ -13,8 +13,8 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from iam.sigv4 import presign
 from node.admin_api.access import AccessControl
-from node.admin_api.services import Services, deadline_of
-from node.console.transfer import disposition
+from node.admin_api.services import Services, request_deadline
+from node.console.transfer import content_disposition
 from node.errors import CodedError
 
 MAX_EXPIRY_S = 7 * 86_400  # maximum lifetime of a presigned URL
@@ -46,7 +46,7 @@ class PresignedUrl(BaseModel):
     expires_s: float  # Unix time
 
 
-def add_links(router: APIRouter, services: Services, access: AccessControl) -> None:
+def add_presign_route(router: APIRouter, services: Services, access: AccessControl) -> None:
     @router.post("/buckets/{bucket}/links")
     async def link(request: Request, bucket: str, wanted: PresignRequest) -> PresignedUrl:
         """Returns a presigned URL. A GET URL requires permission to read the object."""
@@ -65,13 +65,13 @@ def add_links(router: APIRouter, services: Services, access: AccessControl) -> N
                 bucket,
                 wanted.key,
                 query=dict(query),
-                deadline=deadline_of(request),
+                deadline=request_deadline(request),
             )
         if wanted.upload_id:
             query += [("uploadId", wanted.upload_id), ("partNumber", str(wanted.part))]
         if wanted.save:
             name = wanted.key.rstrip("/").rpartition("/")[2] or "object"
-            query.append(("response-content-disposition", disposition(name)))
+            query.append(("response-content-disposition", content_disposition(name)))
         if wanted.show_pdf:
             query.append(("response-content-type", "application/pdf"))
         if origin := request.headers.get("origin"):

@@ -12,7 +12,7 @@ from fastapi import APIRouter, Request
 from fastapi.responses import JSONResponse, Response
 
 from node.admin_api.access import AccessControl
-from node.admin_api.services import Services, deadline_of
+from node.admin_api.services import Services, request_deadline
 
 _HEADERS = frozenset({"content-disposition", "content-language", "cache-control", "expires"})
 # Settings that S3 returns as headers, and resets if the next PUT does not repeat them.
@@ -20,7 +20,7 @@ _RETURNED = ("x-amz-transition-default-minimum-object-size",)
 _SIGNING = frozenset({"x-amz-date", "x-amz-content-sha256", "x-amz-security-token"})
 
 
-def add_operations(router: APIRouter, services: Services, access: AccessControl) -> None:
+def add_s3_operation_route(router: APIRouter, services: Services, access: AccessControl) -> None:
     @router.post("/buckets/{bucket}/operations/{operation}", response_class=Response)
     async def perform(request: Request, bucket: str, operation: str, key: str = "") -> Response:
         """Runs an S3 operation, such as PutBucketCors, with the request's query, headers and body.
@@ -37,7 +37,7 @@ def add_operations(router: APIRouter, services: Services, access: AccessControl)
             query={name: value for name, value in request.query_params.items() if name != "key"},
             headers={name: value for name, value in request.headers.items() if _is_forwarded(name)},
             document=await request.body(),
-            deadline=deadline_of(request),
+            deadline=request_deadline(request),
         )
         headers = {name.decode().lower(): _readable(value) for name, value in reply.headers}
         if operation.startswith("Head"):

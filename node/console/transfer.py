@@ -20,12 +20,12 @@ class BrokenDownload(HoldfastError):
     """The object's data did not match its size, so the connection must be aborted."""
 
 
-def transfer_s(size_bytes: int) -> float:
+def transfer_timeout_s(size_bytes: int) -> float:
     """Returns the timeout for transferring `size_bytes` at the minimum supported client speed."""
     return limits.TRANSFER_BASE_S + size_bytes / limits.MIN_CLIENT_BYTES_PER_S
 
 
-def announced_size(request: Request) -> int:
+def required_content_length(request: Request) -> int:
     """Returns the upload's Content-Length, which is required."""
     text = request.headers.get("content-length", "")
     if not (text.isascii() and text.isdigit()) or len(text) > 18:
@@ -36,7 +36,7 @@ def announced_size(request: Request) -> int:
     return size
 
 
-def disposition(name: str) -> str:
+def content_disposition(name: str) -> str:
     """Returns a Content-Disposition value that saves the response under `name`, which may be any text."""
     ascii_name = "".join(c if (c.isascii() and c.isalnum()) or c in "._- " else "_" for c in name)
     return f"attachment; filename=\"{ascii_name}\"; filename*=UTF-8''{quote(name, safe='')}"
@@ -81,12 +81,12 @@ class Download(Response):
             self._head += [
                 # Prevents the browser from rendering it, whatever its stored type.
                 (b"content-type", b"application/octet-stream"),
-                (b"content-disposition", disposition(name).encode("ascii")),
+                (b"content-disposition", content_disposition(name).encode("ascii")),
             ]
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:
-            async with asyncio.timeout(transfer_s(self._length)) as bound:
+            async with asyncio.timeout(transfer_timeout_s(self._length)) as bound:
                 await self._send(send)
         except TimeoutError:
             if not bound.expired():

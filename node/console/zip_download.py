@@ -12,7 +12,7 @@ from fastapi.responses import Response
 from iam.errors import AuthError
 from node import limits
 from node.admin_api.errors import translate
-from node.console.transfer import disposition, transfer_s
+from node.console.transfer import content_disposition, transfer_timeout_s
 from node.errors import ClientError, CodedError, DeadlineExceeded
 from node.http.asgi import Receive, Scope, Send
 from node.model.objects import ObjectReader
@@ -55,7 +55,7 @@ class ZipDownload(Response):
         self._open = open_object
         self._head = [
             (b"content-type", b"application/zip"),
-            (b"content-disposition", disposition(name).encode("ascii")),
+            (b"content-disposition", content_disposition(name).encode("ascii")),
         ]
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -83,7 +83,7 @@ class ZipDownload(Response):
             for key, name in self._keys.items():
                 reading = await self._open(key)
                 now = asyncio.get_running_loop().time()
-                bound.reschedule(now + transfer_s(reading.record.size))
+                bound.reschedule(now + transfer_timeout_s(reading.record.size))
                 try:
                     when = time.gmtime(max(reading.record.mtime_ns / 1e9, 315_532_800))
                     info = ZipInfo(name, when[:6])

@@ -276,12 +276,12 @@ def _as_version_1(value: Json) -> Json:
 def encode_format(value: Format) -> bytes:
     """Encodes a format as readable, deterministic JSON."""
     fields = {"version": VERSION, **msgspec.to_builtins(value)}
-    if needed_version(value) == 1:
+    if min_format_version(value) == 1:
         fields = _as_version_1(fields)
     return msgspec.json.format(msgspec.json.encode(fields), indent=1) + b"\n"
 
 
-def needed_version(value: Format) -> int:
+def min_format_version(value: Format) -> int:
     """Returns the lowest version that can express the format: 1 if the pools have never changed."""
     return 1 if len(value.pools) == 1 and value.revision == 0 else 2
 
@@ -302,7 +302,7 @@ def decode_format(data: bytes) -> Format:
                 f"format.json has version {version}, but this release supports versions 1 to "
                 f"{VERSION}: run the release that wrote it, or a newer one"
             )
-        value = msgspec.convert(migrated(msgspec.json.decode(data)), Format)
+        value = msgspec.convert(upgrade_format(msgspec.json.decode(data)), Format)
         _check(value)
     except (
         msgspec.MsgspecError,
@@ -317,7 +317,7 @@ def decode_format(data: bytes) -> Format:
     return value
 
 
-def migrated(fields: Json) -> Json:
+def upgrade_format(fields: Json) -> Json:
     """Upgrades a decoded format.json to the newest version."""
     while fields["version"] < VERSION:
         fields = STEPS[fields["version"]](fields)

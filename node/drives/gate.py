@@ -45,7 +45,7 @@ from node.observe.metrics.drives import DriveMetrics
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.runtime.arena import Slab
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 from node.runtime.scheduling import aligned_delay
 
 T = TypeVar("T")
@@ -370,7 +370,7 @@ class DriveGate:
         slabs: Sequence[Slab],
     ) -> asyncio.Future[bytes]:
         data = op if isinstance(op, bytes) else drive_ops.encode(op)
-        name = operation or operation_of(data)
+        name = operation or operation_name_from_tag(data)
         if name is None:
             return _answered(drive_ops.Failed(DriveFault.BAD_REQUEST, "unknown drive operation"))
         if drive.state in _REFUSING:
@@ -655,7 +655,7 @@ def may_have_open_file(op: drive_ops.DriveOp, failed: drive_ops.Failed) -> bool:
     return failed.fault == DriveFault.IO and not isinstance(op, drive_ops.StageSync)
 
 
-def operation_of(data: bytes) -> str | None:
+def operation_name_from_tag(data: bytes) -> str | None:
     """Returns an encoded operation's name from its tag, or None if the tag is unknown."""
     return _OPERATIONS.get(data[1]) if len(data) > 1 else None
 

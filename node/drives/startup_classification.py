@@ -13,7 +13,14 @@ from dataclasses import dataclass
 
 from erasure.geometry import MAX_SET_DRIVES
 from node.config.settings import ConfiguredPool, Settings
-from node.drives.format import Format, FormatError, Pool, PoolState, decode_format, needed_version
+from node.drives.format import (
+    Format,
+    FormatError,
+    Pool,
+    PoolState,
+    decode_format,
+    min_format_version,
+)
 from node.errors import DriveFailed, HoldfastError
 from node.protocol.drive_ops import DriveFault
 
@@ -21,7 +28,7 @@ Answer = bytes | HoldfastError
 """format.json of a drive, b"" when it is empty, or why there is none."""
 
 
-class DriveClass(enum.StrEnum):
+class DriveStartupState(enum.StrEnum):
     OURS = "ours"
     EMPTY = "empty"
     FOREIGN = "foreign"  # belongs to another cluster or slot, or holds other data
@@ -35,7 +42,7 @@ class DriveProbe:
     node: str
     drive: int
     path: str
-    kind: DriveClass
+    kind: DriveStartupState
     reason: str = ""
     format: Format | None = None
 
@@ -46,7 +53,7 @@ class DriveProbe:
         An unresponsive drive keeps its id so that it can be found again or replaced. This is safe because a drive
         rejects operations addressed to another id.
         """
-        return self.kind in (DriveClass.EMPTY, DriveClass.FOREIGN)
+        return self.kind in (DriveStartupState.EMPTY, DriveStartupState.FOREIGN)
 
     def __str__(self) -> str:
         return f"{self.node}{self.path}: {self.reason or self.kind}"
@@ -59,7 +66,7 @@ class ProbeSummary:
     findings: tuple[DriveProbe, ...]
     cluster: Format | None
 
-    def of_kind(self, kind: DriveClass) -> tuple[DriveProbe, ...]:
+    def of_kind(self, kind: DriveStartupState) -> tuple[DriveProbe, ...]:
         return tuple(finding for finding in self.findings if finding.kind is kind)
 
     @property
@@ -68,7 +75,7 @@ class ProbeSummary:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ListedDrive:
+class ConfiguredDrive:
     """A drive in HOLDFAST_VOLUMES: its node, index and path."""
 
     node: str
@@ -76,10 +83,10 @@ class ListedDrive:
     path: str
 
 
-def listed_drives(settings: Settings) -> tuple[ListedDrive, ...]:
+def configured_drives(settings: Settings) -> tuple[ConfiguredDrive, ...]:
     """Returns every configured drive, ordered by node."""
     return tuple(
-        ListedDrive(node=node, drive=drive, path=path)
+        ConfiguredDrive(node=node, drive=drive, path=path)
         for node in settings.node_names
         for drive, path in enumerate(v.path for v in settings.volumes if v.node == node)
     )
@@ -87,7 +94,7 @@ def listed_drives(settings: Settings) -> tuple[ListedDrive, ...]:
 
 def classify_drives(
     settings: Settings,
-    listed: Sequence[ListedDrive],
+    listed: Sequence[ConfiguredDrive],
     answers: Sequence[Answer],
     known: Format | None = None,
 ) -> ProbeSummary:
@@ -106,17 +113,17 @@ def classify_drives(
         elif cluster.fits(finding.format):
             cluster = cluster.merged(finding.format)
     if known is None and cluster is not None:
-        check_against(settings, cluster)
+        check_settings_match_format(settings, cluster)
     findings = tuple(_check_membership(finding, cluster, cluster_id) for finding in first)
     return ProbeSummary(findings=findings, cluster=cluster)
 
 
-def check_against(settings: Settings, cluster: Format) -> None:
+def check_settings_match_format(settings: Settings, cluster: Format) -> None:
     """Raises a FormatError listing every difference between the configuration and the stored cluster format.
 
     Pools that have not been added yet and replacement nodes are not differences: both await an operator's command.
     """
-    awaited = dict(replacements(settings, cluster))
+    awaited = dict(node_replacements(settings, cluster))
     problems = [
         problem
         for pool in cluster.pools
@@ -133,7 +140,7 @@ def check_against(settings: Settings, cluster: Format) -> None:
             f"HOLDFAST_DURABILITY={settings.durability}, but the cluster was created with "
             f"{cluster.durability}: unset it or set it to {cluster.durability}"
         )
-    needed = needed_version(cluster)  # the format.json version follows the feature level
+    needed = min_format_version(cluster)  # the format.json version follows the feature level
     if needed > settings.feature_level:
         problems.append(
             f"HOLDFAST_FEATURE_LEVEL={settings.feature_level}, but the cluster has pools that "
@@ -143,7 +150,7 @@ def check_against(settings: Settings, cluster: Format) -> None:
         raise FormatError("; ".join(problems))
 
 
-def replacements(settings: Settings, cluster: Format) -> tuple[tuple[str, str], ...]:
+def node_replacements(settings: Settings, cluster: Format) -> tuple[tuple[str, str], ...]:
     """Returns (old, new) for each configured node that replaces a cluster node, at most one per pool."""
     found = []
     for pool in cluster.pools:
@@ -205,8 +212,8 @@ def _nodes_differ(stored: tuple[str, ...], listed: tuple[str, ...]) -> str:
     )
 
 
-def _parse_response(place: ListedDrive, answer: Answer) -> DriveProbe:
-    def found(kind: DriveClass, reason: str = "", value: Format | None = None) -> DriveProbe:
+def _parse_response(place: ConfiguredDrive, answer: Answer) -> DriveProbe:
+    def found(kind: DriveStartupState, reason: str = "", value: Format | None = None) -> DriveProbe:
         return DriveProbe(
             node=place.node,
             drive=place.drive,
@@ -218,21 +225,24 @@ def _parse_response(place: ListedDrive, answer: Answer) -> DriveProbe:
 
     if isinstance(answer, DriveFailed) and answer.fault == DriveFault.FOREIGN:
         return found(
-            DriveClass.FOREIGN,
+            DriveStartupState.FOREIGN,
             f"contains data that does not belong to Holdfast ({answer.detail}): use an empty directory",
         )
     if isinstance(answer, DriveFailed) and answer.fault == DriveFault.NOT_FOUND:
         return found(
-            DriveClass.SILENT, "no such directory: mount the drive there, or create the directory"
+            DriveStartupState.SILENT,
+            "no such directory: mount the drive there, or create the directory",
         )
     if isinstance(answer, HoldfastError):
-        return found(DriveClass.SILENT, f"does not respond ({answer or type(answer).__name__})")
+        return found(
+            DriveStartupState.SILENT, f"does not respond ({answer or type(answer).__name__})"
+        )
     if not answer:
-        return found(DriveClass.EMPTY, "is empty")
+        return found(DriveStartupState.EMPTY, "is empty")
     try:
-        return found(DriveClass.OURS, "", decode_format(answer))
+        return found(DriveStartupState.OURS, "", decode_format(answer))
     except FormatError as error:
-        return found(DriveClass.FOREIGN, str(error))
+        return found(DriveStartupState.FOREIGN, str(error))
 
 
 def _majority(findings: Sequence[DriveProbe]) -> str | None:
@@ -282,6 +292,6 @@ def _foreign(finding: DriveProbe, reason: str) -> DriveProbe:
         node=finding.node,
         drive=finding.drive,
         path=finding.path,
-        kind=DriveClass.FOREIGN,
+        kind=DriveStartupState.FOREIGN,
         reason=reason,
     )

@@ -56,7 +56,7 @@ class BreakerRules:
         assert 0 < self.open_s <= self.open_cap_s and self.growth >= 1 and 0 <= self.jitter < 1
 
 
-def always() -> bool:
+def always_true() -> bool:
     return True
 
 
@@ -74,7 +74,7 @@ class Breaker:
         "state",
     )
 
-    def __init__(self, rules: BreakerRules, permit: Callable[[], bool] = always) -> None:
+    def __init__(self, rules: BreakerRules, permit: Callable[[], bool] = always_true) -> None:
         """`permit` is called before failures open the breaker, and keeps it closed by returning False."""
         self.state = BreakerState.CLOSED
         self._rules = rules

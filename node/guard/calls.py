@@ -17,7 +17,7 @@ from node.errors import DeadlineExceeded, HoldfastError
 from node.guard.observer import Observer
 from node.guard.targets import InFlightCount, Target
 from node.guard.timer_wheel import Cancel, TimerWheel
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 T = TypeVar("T")
 Answered = Callable[[bytes | HoldfastError], None]

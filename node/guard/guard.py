@@ -39,7 +39,7 @@ from node.guard.policy import Policy
 from node.guard.retry import backoff_s
 from node.guard.targets import InFlightCount, PolicyState, RequestStats, Target
 from node.guard.timer_wheel import TimerWheel
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 
 T = TypeVar("T")
 

@@ -1,6 +1,6 @@
 """Timeouts, concurrency limits and retries for each peer method, drive operation, S3 operation and job.
 
-`retries` excludes the first attempt. `assert_tables` checks at startup that the tables are complete and consistent.
+`retries` excludes the first attempt. `validate_policy_tables` checks at startup that the tables are complete and consistent.
 The numbers follow from the guarantees in docs/FAILURE_MODEL.md.
 """
 
@@ -238,7 +238,7 @@ def drive_operation_names() -> frozenset[str]:
     return frozenset(drive_ops.label(op) for op in typing.get_args(drive_ops.DriveOp))
 
 
-def assert_tables(peer_methods: Iterable[str]) -> None:
+def validate_policy_tables(peer_methods: Iterable[str]) -> None:
     """Raises an AssertionError naming the row unless every table is complete and consistent.
 
     `peer_methods` are the names in node.rpc.methods.Method, which is in a higher layer.

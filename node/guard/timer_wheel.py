@@ -12,7 +12,7 @@ import heapq
 from collections.abc import Callable
 from functools import partial
 
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 Cancel = Callable[[], object]  # cancels a timeout; safe to call twice or after expiry
 

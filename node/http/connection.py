@@ -32,7 +32,13 @@ from node.http.asgi import ABORT, BEGAN, RECEIVE_INTO, REJECTED_EARLY, TLS, Head
 from node.http.body_reader import DirectBodyReader
 from node.http.exchange import Exchange
 from node.http.flow_control import FlowControl
-from node.http.request_head import STATUS_LINES, framing, split_target, too_large, without_upgrade
+from node.http.request_head import (
+    STATUS_LINES,
+    head_without_upgrade,
+    headers_too_large_error,
+    parse_body_framing,
+    split_target,
+)
 
 KEEPALIVE_IDLE_S = 75.0
 LINGER_S = 2.0  # how long the rest of an upload is discarded after an early response
@@ -195,7 +201,7 @@ class HttpConnection(asyncio.Protocol):
             return
         self._header_bytes += len(data) if all_header else 0
         if self._header_bytes > limits.MAX_HEADER_BYTES:
-            self._refuse(too_large())
+            self._refuse(headers_too_large_error())
         elif not began_before and self._latest is not None and not self._pending:
             self._end_after(limits.HEADER_TIMEOUT_S)
 
@@ -273,12 +279,12 @@ class HttpConnection(asyncio.Protocol):
     def on_headers_complete(self) -> None:
         self._in_header = False
         self._ends_at = math.inf
-        body = framing(self._target, self._headers)
+        body = parse_body_framing(self._target, self._headers)
         parser = self._parser
         method = parser.get_method().decode("ascii")
         version = parser.get_http_version()
         if parser.should_upgrade() and method != "CONNECT":
-            self._plain_head = without_upgrade(
+            self._plain_head = head_without_upgrade(
                 method.encode(), self._target, version, self._headers
             )
             return

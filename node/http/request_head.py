@@ -23,7 +23,7 @@ class Framing(NamedTuple):
     waits: bool  # the client expects 100 Continue
 
 
-def framing(target: bytes, headers: Headers) -> Framing:
+def parse_body_framing(target: bytes, headers: Headers) -> Framing:
     """Returns the body's framing. Raises CodedError. The parser has already rejected conflicting length headers."""
     length: int | None = 0
     coding = b"chunked"
@@ -41,7 +41,7 @@ def framing(target: bytes, headers: Headers) -> Framing:
         elif name == b"expect":
             waits = waits or value.lower() == b"100-continue"
     if size > limits.MAX_HEADER_BYTES:
-        raise too_large()
+        raise headers_too_large_error()
     if coding != b"chunked":
         raise CodedError("NotImplemented", "Only the chunked Transfer-Encoding is supported.")
     if hosts > 1:
@@ -49,13 +49,13 @@ def framing(target: bytes, headers: Headers) -> Framing:
     return Framing(length, waits)
 
 
-def without_upgrade(method: bytes, target: bytes, version: str, headers: Headers) -> bytes:
+def head_without_upgrade(method: bytes, target: bytes, version: str, headers: Headers) -> bytes:
     """Returns the head of a request as the client would have sent it without its offer to switch protocols."""
     lines = [b"%b: %b\r\n" % header for header in headers if header[0] != b"upgrade"]
     return b"%b %b HTTP/%b\r\n%b\r\n" % (method, target, version.encode(), b"".join(lines))
 
 
-def too_large() -> CodedError:
+def headers_too_large_error() -> CodedError:
     return CodedError(
         "RequestHeaderSectionTooLarge",
         f"Your request header and query exceed the maximum of {limits.MAX_HEADER_BYTES} bytes.",

@@ -58,11 +58,16 @@ def _policy_actions(kind: str) -> tuple[Action, ...]:
     return (
         _row(f"Attach{kind}Policy", policies.attach, f"{on}! PolicyArn!", on=on),
         _row(f"Detach{kind}Policy", policies.detach, f"{on}! PolicyArn!", on=on),
-        _row(f"ListAttached{kind}Policies", policies.attached, f"{on}! PathPrefix" + _PAGE, on=on),
+        _row(
+            f"ListAttached{kind}Policies",
+            policies.list_attached,
+            f"{on}! PathPrefix" + _PAGE,
+            on=on,
+        ),
         _row(f"Put{kind}Policy", inline_policies.put, f"{on}! PolicyName! PolicyDocument!", on=on),
         _row(f"Get{kind}Policy", inline_policies.get, f"{on}! PolicyName!", on=on),
         _row(f"Delete{kind}Policy", inline_policies.delete, f"{on}! PolicyName!", on=on),
-        _row(f"List{kind}Policies", inline_policies.names, f"{on}!" + _PAGE, on=on),
+        _row(f"List{kind}Policies", inline_policies.list_policy_names, f"{on}!" + _PAGE, on=on),
     )
 
 
@@ -120,7 +125,7 @@ _IAM = (
     _row("CreateGroup", groups.create, "GroupName! Path", on="GroupName"),
     _row("GetGroup", groups.get, "GroupName!" + _PAGE, on="GroupName"),
     _row("ListGroups", groups.list_groups, "PathPrefix" + _PAGE),
-    _row("ListGroupsForUser", groups.of_user, "UserName!" + _PAGE, on="UserName"),
+    _row("ListGroupsForUser", groups.list_for_user, "UserName!" + _PAGE, on="UserName"),
     _row("AddUserToGroup", groups.add_user, "GroupName! UserName!", on="GroupName"),
     _row("RemoveUserFromGroup", groups.remove_user, "GroupName! UserName!", on="GroupName"),
     _row("UpdateGroup", groups.update, "GroupName! NewPath NewGroupName", on="GroupName"),
@@ -142,7 +147,9 @@ _IAM = (
         unsupported="MaxSigninSessionDuration ResetMaxSigninSessionDuration",
         on="RoleName",
     ),
-    _row("UpdateRoleDescription", roles.describe, "RoleName! Description!", on="RoleName"),
+    _row(
+        "UpdateRoleDescription", roles.update_description, "RoleName! Description!", on="RoleName"
+    ),
     _row("UpdateAssumeRolePolicy", roles.update_trust, "RoleName! PolicyDocument!", on="RoleName"),
     _row("DeleteRole", roles.delete, "RoleName!", on="RoleName"),
     # Clients call this before deleting a role. The list is always empty.
@@ -164,12 +171,12 @@ _IAM = (
         on="PolicyArn",
     ),
     _row("GetPolicyVersion", policies.get_version, "PolicyArn! VersionId!", on="PolicyArn"),
-    _row("ListPolicyVersions", policies.versions, "PolicyArn!" + _PAGE, on="PolicyArn"),
+    _row("ListPolicyVersions", policies.list_versions, "PolicyArn!" + _PAGE, on="PolicyArn"),
     _row("SetDefaultPolicyVersion", policies.set_default, "PolicyArn! VersionId!", on="PolicyArn"),
     _row("DeletePolicyVersion", policies.delete_version, "PolicyArn! VersionId!", on="PolicyArn"),
     _row(
         "ListEntitiesForPolicy",
-        policies.entities,
+        policies.list_entities,
         "PolicyArn! EntityFilter PathPrefix PolicyUsageFilter" + _PAGE,
         on="PolicyArn",
     ),
@@ -187,7 +194,7 @@ _IAM = (
     _row("EnableMFADevice", mfa.enable, f"UserName! {_TWO_CODES}", on="UserName"),
     _row("ResyncMFADevice", mfa.resync, f"UserName! {_TWO_CODES}", on="UserName"),
     _row("DeactivateMFADevice", mfa.deactivate, "UserName SerialNumber!", on="UserName"),
-    _row("ListMFADevices", mfa.of_user, "UserName" + _PAGE, on="UserName"),
+    _row("ListMFADevices", mfa.list_for_user, "UserName" + _PAGE, on="UserName"),
     _row(
         "CreateOpenIDConnectProvider",
         providers.create,
@@ -227,14 +234,14 @@ _IAM = (
     ),
     _row(
         "SimulatePrincipalPolicy",
-        simulated.principal,
+        simulated.simulate_principal_policy,
         "PolicySourceArn! PolicyInputList" + _SIMULATION,
         unsupported=f"{_NOT_SIMULATED} PolicyExclusionList",
         on="PolicySourceArn",
     ),
     _row(
         "SimulateCustomPolicy",
-        simulated.custom,
+        simulated.simulate_custom_policy,
         "PolicyInputList!" + _SIMULATION,
         unsupported=f"{_NOT_SIMULATED} OrderedOrganizationPolicyInputList",
     ),

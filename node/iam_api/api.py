@@ -33,7 +33,7 @@ from node.observe import audit
 from node.observe.log import get_logger
 from node.observe.log import request_id as request_ids
 from node.observe.metrics.requests import RequestMetrics
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 from node.s3.errors import retry_headers
 
 # IAM is a global service: clients always sign for this region.
@@ -103,7 +103,10 @@ class QueryApi:
                 lambda until: self._serve(scope, receive, action, until),
                 deadline=began + ADMIN["query"].total_s,
             )
-            status, text = 200, responses.document(action.name, action.service, result, request_id)
+            status, text = (
+                200,
+                responses.response_document(action.name, action.service, result, request_id),
+            )
         except Exception as error:  # every failure becomes an error document
             fault = errors.translate(error)
             self._note(action.name, request_id, error, fault)
@@ -149,7 +152,7 @@ class QueryApi:
             if part and not part.startswith(b"X-Amz-")
         )
         both = b"&".join(part for part in (bytes(body), query) if part)
-        return parameters.tree(both), bytes(body)
+        return parameters.parse_nested_form(both), bytes(body)
 
     async def _serve(
         self, scope: Connection, receive: Receive, action: _ActionName, until: float
@@ -172,7 +175,9 @@ class QueryApi:
             directory=directory,
             deadline=until,
             now_s=self._clock.now(),
-            context=authorization.context_of(scope, self._trusted_proxies, self._clock.now()),
+            context=authorization.request_condition_keys(
+                scope, self._trusted_proxies, self._clock.now()
+            ),
         )
         if not row.free:
             self._authorize(call, row)

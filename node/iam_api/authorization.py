@@ -35,14 +35,16 @@ class Permission(NamedTuple):
     resource: str
 
 
-def context_of(scope: Scope, trusted_proxies: tuple[str, ...], now_s: float) -> dict[str, str]:
+def request_condition_keys(
+    scope: Scope, trusted_proxies: tuple[str, ...], now_s: float
+) -> dict[str, str]:
     """Returns the condition keys for the request's origin, transport and time."""
     address, scheme = client_origin(scope, trusted_proxies)
     return {
         "aws:SourceIp": address,
         "aws:SecureTransport": "true" if scheme == "https" else "false",
         "aws:EpochTime": str(int(now_s)),
-        "aws:CurrentTime": responses.time(now_s),
+        "aws:CurrentTime": responses.format_timestamp(now_s),
         "aws:RequestedRegion": _REGION,
         **({OPERATION: scope[OPERATION]} if OPERATION in scope else {}),  # set by node.minio_admin
         **{
@@ -53,14 +55,14 @@ def context_of(scope: Scope, trusted_proxies: tuple[str, ...], now_s: float) -> 
     }
 
 
-def allows(call: Call, row: Action) -> bool:
+def is_authorized(call: Call, row: Action) -> bool:
     """Returns whether the caller has all permissions that the action requires."""
     return first_denied(call, row) is None
 
 
 def first_denied(call: Call, row: Action) -> Permission | None:
     """Returns the first required permission that the caller does not have."""
-    context = {**call.context, **conditions_of(call, row)}
+    context = {**call.context, **action_condition_keys(call, row)}
     for permission in required_permissions(call, row):
         if not call.identity.allows(call.caller, permission.action, permission.resource, context):
             return permission
@@ -68,7 +70,7 @@ def first_denied(call: Call, row: Action) -> Permission | None:
 
 
 def required_permissions(call: Call, row: Action) -> Iterator[Permission]:
-    action, resource = f"{row.service}:{row.name}", resource_of(call, row)
+    action, resource = f"{row.service}:{row.name}", target_resource_arn(call, row)
     yield Permission(action, resource)
     if call.tags and row.name in _TAGGING:
         yield Permission(_TAGGING[row.name], resource)
@@ -84,7 +86,7 @@ def _path(arn: str) -> str:
     return f"/{arn.partition('/')[2]}".rpartition("/")[0] + "/"
 
 
-def conditions_of(call: Call, row: Action) -> dict[str, Any]:
+def action_condition_keys(call: Call, row: Action) -> dict[str, Any]:
     """Returns the condition keys for the request's parameters and for the user or role that it targets."""
     found: dict[str, Any] = {}
     if call.get("PolicyArn"):
@@ -107,7 +109,7 @@ def conditions_of(call: Call, row: Action) -> dict[str, Any]:
     return found
 
 
-def resource_of(call: Call, row: Action) -> str:
+def target_resource_arn(call: Call, row: Action) -> str:
     """Returns the ARN of the resource that the action targets."""
     on, directory = row.resource, call.identities
     if on == "":

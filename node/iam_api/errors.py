@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from iam import errors as iam_errors
 from node import errors as node_errors
 from node.iam_api.responses import NAMESPACES
-from node.xml_writer import element, fields, legal
+from node.xml_writer import element, fields, replace_illegal_characters
 
 _STATUS = {
     "AccessDenied": 403,
@@ -137,6 +137,6 @@ def translate(error: BaseException) -> ErrorResponse:
 
 def error_document(fault: ErrorResponse, *, service: str, request_id: str) -> bytes:
     kind = "Receiver" if fault.status >= 500 else "Sender"
-    error = fields(Type=kind, Code=fault.code, Message=legal(fault.message))
+    error = fields(Type=kind, Code=fault.code, Message=replace_illegal_characters(fault.message))
     content = fields(Error=error, RequestId=request_id)
     return element("ErrorResponse", content, attributes={"xmlns": NAMESPACES[service]}).encode("")

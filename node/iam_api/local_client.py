@@ -20,7 +20,7 @@ from node.identity.callers import ANONYMOUS_CALLER, Caller, Credential
 from node.identity.openid import TokenVerifier
 from node.identity.openid_login import CodeFlow
 from node.identity.service import Identity
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 # An action of the admin API that has no IAM equivalent.
 _SET_USER_ENABLED = Action(
@@ -148,7 +148,7 @@ class LocalIamClient:
         )
 
     def _context(self, scope: Scope) -> dict[str, str]:
-        return authorization.context_of(scope, self._trusted_proxies, self._clock.now())
+        return authorization.request_condition_keys(scope, self._trusted_proxies, self._clock.now())
 
 
 def _allows(call: Call, action: str, given: Mapping[str, str]) -> bool:
@@ -156,7 +156,7 @@ def _allows(call: Call, action: str, given: Mapping[str, str]) -> bool:
     row = _SET_USER_ENABLED if name == _SET_USER_ENABLED.name else ACTIONS[name]
     if "PolicyArn" in row.parameters and "PolicyName" in given:
         given = {**given, "PolicyArn": _arn_of(call.identities, given["PolicyName"])}
-    return authorization.allows(replace(call, given=given), row)
+    return authorization.is_authorized(replace(call, given=given), row)
 
 
 def _arn(directory: Directory, kind: str, name: str) -> str:

@@ -22,7 +22,7 @@ _PART = re.compile(r"[A-Za-z0-9\-_]{1,128}")
 _MAX_DEPTH = 6
 
 
-def tree(encoded: bytes) -> dict[str, Any]:
+def parse_nested_form(encoded: bytes) -> dict[str, Any]:
     """Parses a form into nested dictionaries. Raises Refused if it is malformed or repeats a name."""
     try:
         pairs = parse_qsl(

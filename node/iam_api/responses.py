@@ -21,7 +21,7 @@ from iam.model import (
     principal_id,
     unique_id,
 )
-from node.xml_writer import Content, element, fields, legal
+from node.xml_writer import Content, element, fields, replace_illegal_characters
 
 NAMESPACES = {
     "iam": "https://iam.amazonaws.com/doc/2010-05-08/",
@@ -34,7 +34,7 @@ class MapEntries(dict[str, int]):
     """A map that is serialized as a list of key and value entries."""
 
 
-def document(action: str, service: str, result: Element | None, request_id: str) -> bytes:
+def response_document(action: str, service: str, result: Element | None, request_id: str) -> bytes:
     """Returns the response document. It has no result element if `result` is None."""
     outcome = None if result is None else element(f"{action}Result", _content(result))
     metadata = fields(ResponseMetadata=fields(RequestId=request_id))
@@ -48,13 +48,13 @@ def _content(value: Any) -> Content:
     if isinstance(value, Mapping):
         return [element(name, _content(each)) for name, each in value.items() if each is not None]
     if isinstance(value, str):
-        return legal(value)
+        return replace_illegal_characters(value)
     if isinstance(value, Sequence):
         return [element("member", _content(each)) for each in value]
     return value if isinstance(value, bool) else str(value)
 
 
-def time(seconds: float) -> str:
+def format_timestamp(seconds: float) -> str:
     return datetime.fromtimestamp(int(seconds), UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
@@ -118,7 +118,7 @@ def _holder(kind: str, directory: Directory, found: Holder) -> Element:
         f"{kind}Name": found.name,
         f"{kind}Id": id_of(directory, found),
         "Arn": iam_arn(directory.account, kind.lower(), found.name, found.path),
-        "CreateDate": time(found.created_s),
+        "CreateDate": format_timestamp(found.created_s),
     }
 
 
@@ -141,7 +141,7 @@ def policy(directory: Directory, found: Policy) -> Element:
         ),
         "IsAttachable": True,
         "Description": found.description or None,
-        "CreateDate": time(found.created_s),
-        "UpdateDate": time(found.changed_s or found.created_s),
+        "CreateDate": format_timestamp(found.created_s),
+        "UpdateDate": format_timestamp(found.changed_s or found.created_s),
         "Tags": tags(found.tags) or None,
     }

@@ -64,7 +64,7 @@ async def import_archive(
     return ImportResult(steps=found.deeds, lost=lost, conflicts=conflicts, differences=differences)
 
 
-async def correct(
+async def correct_imported_policies(
     identities: AuthorizedDirectory, archive: bytes, *, root: str, dry_run: bool
 ) -> ImportResult:
     """Replaces the policies of the archive that are stored as an earlier version translated them, in one change."""

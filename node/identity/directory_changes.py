@@ -16,7 +16,7 @@ from iam.secrets import (
     secret_key,
 )
 from node.identity.replica import DirectoryReplica
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 
 
 class DirectoryChanges:

@@ -29,7 +29,7 @@ from iam.model import Directory
 from iam.secrets import KEY_BYTES, NONCE_BYTES, derive_kek, open_sealed, seal, unwrap_key, wrap_key
 from iam.stored import decode as decode_directory
 from iam.stored import encode as encode_directory
-from node.runtime.ports import Cpu, Rng
+from node.runtime.interfaces import Cpu, Rng
 
 DOCUMENT = "config/iam/directory"
 FORMAT = 1

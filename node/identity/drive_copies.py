@@ -11,7 +11,7 @@ import asyncio
 from node.drives.gate import DriveGate, DriveState, LocalDrive
 from node.errors import HoldfastError
 from node.protocol import drive_ops
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 IDENTITY_COPY_TIMEOUT_S = 3.0  # timeout for reading or writing one drive's copy
 

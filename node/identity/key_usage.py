@@ -14,7 +14,7 @@ import msgspec
 
 from node.buckets.system_documents import DocumentConflict, Documents
 from node.limits import KEY_USE_RECORD_INTERVAL_S, KEY_USE_RESOLUTION_S
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 _NAME = "config/iam/uses"
 

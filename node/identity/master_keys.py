@@ -17,7 +17,7 @@ from node.errors import CodedError, DataCorrupt
 from node.guard.policy import ADMIN
 from node.identity.directory_changes import DirectoryChanges
 from node.model.encryption import VAULT_PREFIX
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 
 # created when the first object requests encryption without naming a key
 DEFAULT_KEY_NAME = "holdfast"

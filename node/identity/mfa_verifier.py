@@ -6,7 +6,7 @@ from iam import accounts, mfa
 from iam.errors import WrongCode
 from node import limits
 from node.identity.replica import DirectoryReplica
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 MFA_BACKOFF_S = 300.0  # after MAX_MFA_FAILURES, each node allows one attempt per this interval
 MAX_TRACKED_DEVICES = 10_000  # devices whose failures a node counts

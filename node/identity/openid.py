@@ -27,7 +27,7 @@ from node import limits
 from node.errors import HoldfastError, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 MAX_CACHED_ISSUERS = 1000  # issuers whose keys are cached
 OPENID_SKEW_S = 60.0  # how far an issuer's clock may be ahead
@@ -158,7 +158,7 @@ class TokenVerifier:
         keys.by_id, keys.read_at = published, self._clock.monotonic()
 
     async def _published(self, issuer: str) -> dict[str, jwt.PyJWK]:
-        url = address_in(await self.configuration(issuer), issuer, "jwks_uri")
+        url = discovery_endpoint(await self.configuration(issuer), issuer, "jwks_uri")
         try:
             found = jwt.PyJWKSet.from_dict(await self._json(url)).keys
         except (jwt.PyJWTError, ValueError, TypeError, KeyError, AttributeError) as error:
@@ -188,7 +188,7 @@ class TokenVerifier:
         return found
 
 
-def address_in(configuration: Mapping[str, Any], issuer: str, name: str) -> str:
+def discovery_endpoint(configuration: Mapping[str, Any], issuer: str, name: str) -> str:
     """Returns an endpoint from the discovery document. It must use HTTPS if the issuer does."""
     url = configuration.get(name)
     if not isinstance(url, str):

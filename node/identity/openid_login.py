@@ -27,9 +27,9 @@ from node.config.options import OpenIdLogin
 from node.errors import CodedError, HoldfastError, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
-from node.identity.openid import TokenVerifier, address_in, email_is_unverified
+from node.identity.openid import TokenVerifier, discovery_endpoint, email_is_unverified
 from node.runtime.http_client import HttpResponse
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 
 PURPOSE = "openid login"  # key derivation label
 _DEFAULT_SCOPES = ("openid", "profile", "email")
@@ -43,7 +43,7 @@ class HttpSender(Protocol):
     ) -> Awaitable[HttpResponse]: ...
 
 
-class _Ticket(msgspec.Struct, frozen=True, array_like=True):
+class _LoginState(msgspec.Struct, frozen=True, array_like=True):
     login: str
     expires_s: int
     seed: bytes
@@ -101,7 +101,7 @@ class CodeFlow:
         login = self._login(name)
         discovery = await self._configuration(login.issuer, deadline)
         expires_s = int(self._clock.now() + limits.OPENID_LOGIN_TIMEOUT_S)
-        ticket = msgspec.msgpack.encode(_Ticket(name, expires_s, self._rng.bytes(16), then))
+        ticket = msgspec.msgpack.encode(_LoginState(name, expires_s, self._rng.bytes(16), then))
         challenge = hashlib.sha256(_mac(keys[0], b"verifier", ticket).encode()).digest()
         request = {
             "response_type": "code",
@@ -113,7 +113,7 @@ class CodeFlow:
             "code_challenge": _base64(challenge),
             "code_challenge_method": "S256",
         }
-        address = address_in(discovery, login.issuer, "authorization_endpoint")
+        address = discovery_endpoint(discovery, login.issuer, "authorization_endpoint")
         joined = "&" if "?" in address else "?"
         return LoginRedirect(f"{address}{joined}{urlencode(request)}", _base64(ticket))
 
@@ -191,7 +191,7 @@ class CodeFlow:
             form["client_id"] = login.client
             if login.secret is not None:
                 form["client_secret"] = login.secret.value
-        address = address_in(discovery, login.issuer, "token_endpoint")
+        address = discovery_endpoint(discovery, login.issuer, "token_endpoint")
 
         async def ask() -> HttpResponse:
             return await self._send(
@@ -249,10 +249,10 @@ def _base64(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
-def _read(ticket: str) -> tuple[bytes, _Ticket]:
+def _read(ticket: str) -> tuple[bytes, _LoginState]:
     try:
         data = base64.b64decode(ticket + "=" * (-len(ticket) % 4), altchars=b"-_", validate=True)
-        return data, msgspec.msgpack.decode(data, type=_Ticket)
+        return data, msgspec.msgpack.decode(data, type=_LoginState)
     except (ValueError, msgspec.MsgspecError):
         raise _refused("it was not started in this browser") from None
 

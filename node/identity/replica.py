@@ -39,9 +39,9 @@ from node.errors import DeadlineExceeded, HoldfastError, OutcomeUnknown, Unavail
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN, JOBS
 from node.identity.directory_encryption import DOCUMENT, DecryptedDirectory, DirectoryCipher
-from node.identity.ports import Broadcaster, LocalCopies
+from node.identity.interfaces import Broadcaster, LocalCopies
 from node.observe.metrics.identity import IdentityMetrics
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 from node.runtime.scheduling import aligned_delay
 
 VERSION_NAME = "identity"  # in heartbeats

@@ -33,14 +33,14 @@ from node.identity.callers import (
 )
 from node.identity.directory_changes import DirectoryChanges
 from node.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys, derive_keks
+from node.identity.interfaces import Broadcaster, LocalCopies
 from node.identity.key_usage import KeyUsageTracker
 from node.identity.mfa_verifier import MfaVerifier
-from node.identity.ports import Broadcaster, LocalCopies
 from node.identity.replica import DirectoryReplica, DirectorySnapshot
 from node.identity.service_roles import ServiceRoles
 from node.identity.sessions import Sessions
 from node.observe.metrics.identity import IdentityMetrics
-from node.runtime.ports import Clock, Cpu, Rng
+from node.runtime.interfaces import Clock, Cpu, Rng
 
 
 class Identity:

@@ -9,7 +9,7 @@ from iam.model import Directory, Principal, PrincipalKind
 from iam.session import Session
 from node.identity.callers import Caller
 from node.identity.replica import DirectoryReplica
-from node.identity.sessions import assumed_arn
+from node.identity.sessions import assumed_role_arn
 
 S3 = "s3.amazonaws.com"  # the service principal in trust policies and iam:PassedToService
 
@@ -61,7 +61,7 @@ def _service_principal(directory: Directory, identifier: str) -> Principal | Non
     return Principal(
         kind=PrincipalKind.ROLE,
         name=f"{role.name}/{session.name}",
-        arn=assumed_arn(account, role.name, session.name),
+        arn=assumed_role_arn(account, role.name, session.name),
         account=account,
         session=session,
     )

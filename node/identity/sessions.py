@@ -26,12 +26,12 @@ from iam.secrets import (
 from iam.session import Session, open_session, proof_of, seal_session
 from node.identity.callers import Caller, Credential
 from node.identity.replica import DirectoryReplica
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 
 SESSION_CACHE_SIZE = 1024  # decrypted tokens that are cached
 
 
-class FindCredential(Protocol):
+class CredentialLookup(Protocol):
     def __call__(self, access_key: str, /, *, deadline: float) -> Awaitable[Credential]: ...
 
 
@@ -41,7 +41,7 @@ class Sessions:
     def __init__(
         self,
         keys: tuple[bytes, ...],
-        find: FindCredential,
+        find: CredentialLookup,
         replica: DirectoryReplica,
         clock: Clock,
         rng: Rng,
@@ -167,7 +167,7 @@ def _assumed(directory: Directory, session: Session) -> Principal | None:
     return Principal(
         kind=PrincipalKind.ROLE,
         name=f"{session.role}/{session.name}",
-        arn=assumed_arn(session.account, session.role, session.name),
+        arn=assumed_role_arn(session.account, session.role, session.name),
         account=session.account,
         owner=identities.owner or ROOT.owner,
         session=session,
@@ -175,5 +175,5 @@ def _assumed(directory: Directory, session: Session) -> Principal | None:
     )
 
 
-def assumed_arn(account: str, role: str, session_name: str) -> str:
+def assumed_role_arn(account: str, role: str, session_name: str) -> str:
     return f"arn:aws:sts::{account}:assumed-role/{role}/{session_name}"

@@ -28,21 +28,21 @@ from node.limits import MIB
 from node.migration import job as jobs
 from node.migration.bucket_settings import (
     SettingsDraft,
-    differences,
     draft_settings,
     is_minio,
     is_versioned,
+    settings_differences,
 )
 from node.migration.copier import CreateKey
 from node.migration.job import ATTRIBUTES, COMPARISONS, MIGRATION, Job, Report, Task
 from node.migration.job_store import JobStore
-from node.migration.source import Source, Sources
-from node.migration.source_listing import document
+from node.migration.source import SourceBucket, SourceBucketFactory
+from node.migration.source_listing import parse_xml
 from node.model.names import check_bucket_name
 from node.model.versions import VERSIONING
 from node.objects.store import ObjectStore
-from node.remote_s3.client import refusal
-from node.runtime.ports import Clock
+from node.remote_s3.client import response_error
+from node.runtime.interfaces import Clock
 from node.s3.imported_settings import CRITICAL, LOSS_NAMES, UnsupportedSetting
 from node.s3.types import Services
 
@@ -53,7 +53,7 @@ _with = msgspec.structs.replace
 
 @dataclass(frozen=True, slots=True)
 class _Plan:
-    source: Source
+    source: SourceBucket
     drafted: SettingsDraft
     of_minio: bool
 
@@ -65,7 +65,7 @@ class Migrations:
         self,
         objects: ObjectStore,
         job_store: JobStore,
-        sources: Sources,
+        sources: SourceBucketFactory,
         services: Services,
         below: Callable[[int], tuple[str, ...]],
         clock: Clock,
@@ -91,8 +91,8 @@ class Migrations:
             query = (("continuation-token", token),) if token else ()
             answer = await source.bucket.request("GET", "", query, max_bytes=16 * MIB)
             if answer.status != 200:
-                raise CodedError("SourceRefuses", f"{target} {refusal(answer)}")
-            root = document(answer.body)
+                raise CodedError("SourceRefuses", f"{target} {response_error(answer)}")
+            root = parse_xml(answer.body)
             page = [name.text or "" for name in root.iterfind("{*}Buckets/{*}Bucket/{*}Name")]
             names += page
             token = root.findtext("{*}ContinuationToken", "")
@@ -269,7 +269,7 @@ class Migrations:
         except (AuthError, ClientError, TargetDown, TargetFailed) as error:
             return None, [UnsupportedSetting("", "settings", f"cannot be compared: {error}")]
         info = await self._objects.head_bucket(job.bucket, deadline=deadline)
-        return plan, differences(plan.drafted, info.settings)
+        return plan, settings_differences(plan.drafted, info.settings)
 
     async def _begin_recheck(
         self, caller: Caller, bucket: str, wanted: MigrationTask, deadline: float
@@ -391,7 +391,7 @@ def _check_loss_names(names: tuple[str, ...]) -> None:
             )
 
 
-async def _check_rights(source: Source) -> None:
+async def _check_rights(source: SourceBucket) -> None:
     """Checks that the source's credentials can list the bucket and read its first object."""
     try:
         page = await source.page(limit=2)
@@ -428,7 +428,7 @@ def _taken(bucket: str) -> CodedError:
 
 
 def _view(job: Job, unproven: str) -> models.Migration:
-    versions_per_s, bytes_per_s = jobs.rate(job)
+    versions_per_s, bytes_per_s = jobs.recent_throughput(job)
     return models.Migration(
         bucket=job.bucket,
         source=job.place,

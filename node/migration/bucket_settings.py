@@ -18,14 +18,14 @@ from node.errors import ClientError, CodedError, TargetFailed
 from node.http.asgi import Scope
 from node.identity.callers import Caller
 from node.limits import MIB
-from node.migration.source import Source
+from node.migration.source import SourceBucket
 from node.model.encryption import DEFAULT_ENCRYPTION
 from node.model.protection import OBJECT_LOCK
 from node.objects.store import ObjectStore
-from node.remote_s3.client import refusal
+from node.remote_s3.client import response_error
 from node.runtime.http_client import HttpResponse
 from node.s3 import imported_settings as foreign
-from node.s3.bucket_imports import DryRunStore, quota_in
+from node.s3.bucket_imports import DryRunStore, parse_quota
 from node.s3.imported_settings import SETTINGS, SettingKind, UnsupportedSetting
 from node.s3.local_client import LocalS3Client
 from node.s3.types import Services
@@ -53,7 +53,7 @@ class SettingsDraft:
 
 
 async def draft_settings(
-    source: Source,
+    source: SourceBucket,
     services: Services,
     scope: Scope,
     caller: Caller,
@@ -87,7 +87,7 @@ async def draft_settings(
             elif (root := _document(setting, answer)) is not None:
                 return await foreign.apply(setting, root, put)
         except ClientError as error:
-            return [foreign.loss(setting, f"cannot be read at the source ({error})")]
+            return [foreign.unsupported_setting(setting, f"cannot be read at the source ({error})")]
         return []
 
     carried, losses = list[str](), list[UnsupportedSetting]()
@@ -99,31 +99,31 @@ async def draft_settings(
     settings = dict(draft.buckets[bucket].settings)
     try:
         if reported := await _quota(source):
-            set_quota(settings, quota_in({"quota.json": reported}))
+            set_quota(settings, parse_quota({"quota.json": reported}))
             carried.append("quota")
     except ClientError as error:
         losses.append(UnsupportedSetting(foreign.QUOTA, "quota", str(error)))
     return SettingsDraft(settings, tuple(carried), tuple(losses))
 
 
-async def is_versioned(source: Source) -> bool:
+async def is_versioned(source: SourceBucket) -> bool:
     """Returns whether versioning is or was enabled. Raises CodedError if the keys or the bucket are wrong."""
     answer = await _get_setting(source, foreign.VERSIONING)
     if answer.status in (401, 403, 404):
-        raise CodedError("SourceRefuses", f"{source.name} {refusal(answer)}")
+        raise CodedError("SourceRefuses", f"{source.name} {response_error(answer)}")
     try:
         return _document(foreign.VERSIONING, answer) is not None
     except ClientError as error:
         raise CodedError("SourceRefuses", f"the versioning of {source.name}: {error}") from None
 
 
-async def is_minio(source: Source) -> bool:
+async def is_minio(source: SourceBucket) -> bool:
     """A proxy replaces the Server header, but passes on the headers in which MinIO explains a failed HEAD."""
     answer = await source.bucket.request("HEAD", "holdfast-probe", (("versionId", "invalid"),))
     return answer.headers.get("server") == "MinIO" or "x-minio-error-code" in answer.headers
 
 
-async def _get_setting(source: Source, setting: SettingKind) -> HttpResponse:
+async def _get_setting(source: SourceBucket, setting: SettingKind) -> HttpResponse:
     return await source.bucket.request("GET", "", ((setting.query, ""),), max_bytes=_RESPONSE_BYTES)
 
 
@@ -131,7 +131,7 @@ def _body(answer: HttpResponse) -> bytes:
     """Returns b"" if the setting is absent. Raises CodedError if the response is inconclusive."""
     if answer.status == 200:
         return answer.body.strip()
-    error = refusal(answer)
+    error = response_error(answer)
     code = error.code if isinstance(error, CodedError) else ""
     if answer.status in _ABSENT_STATUSES or (answer.status == 400 and code in _ABSENT_CODES):
         return b""
@@ -144,7 +144,7 @@ def _document(setting: SettingKind, answer: HttpResponse) -> Element | None:
     if not body:
         return None
     root = foreign.parse(body)
-    if foreign.configures(setting, root) and root.tag != _LISTING:
+    if foreign.has_settings(setting, root) and root.tag != _LISTING:
         return root
     if root.tag in ("html", "Error"):
         raise CodedError("SourceRefuses", f"returned an <{root.tag}> document")
@@ -156,7 +156,7 @@ def _policy(answer: HttpResponse) -> bytes:
     return b"" if body.startswith(b"<") and foreign.parse(body).tag == _LISTING else body
 
 
-async def _quota(source: Source) -> str:
+async def _quota(source: SourceBucket) -> str:
     """Returns the quota as MinIO, RustFS and Holdfast report it, or "". S3 has no quotas."""
     try:
         answer = await source.bucket.admin_request("get-bucket-quota")
@@ -172,7 +172,9 @@ async def _quota(source: Source) -> str:
     return answer.body.decode() if answer.status == 200 and is_set else ""
 
 
-def differences(wanted: SettingsDraft, here: Mapping[str, str]) -> list[UnsupportedSetting]:
+def settings_differences(
+    wanted: SettingsDraft, here: Mapping[str, str]
+) -> list[UnsupportedSetting]:
     """Returns the settings in which the bucket here differs from the source, including those that are lost."""
     found = list(wanted.losses)
     lost = {loss.name for loss in found}

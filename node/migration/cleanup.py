@@ -12,7 +12,7 @@ from node.migration.job_store import JobStore
 from node.model.versions import VERSIONING
 from node.objects.store import ObjectStore
 from node.protocol.record import Kind, Record
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 
 def _clear_migration_setting(settings: dict[str, str]) -> None:
@@ -55,10 +55,14 @@ class Cleanup:
             )
             for entry in entries:
                 if entry.kind == Kind.MARKER:
-                    await drop_marker(self._objects, bucket, entry.key.decode(), self._deadline())
+                    await remove_delete_marker(
+                        self._objects, bucket, entry.key.decode(), self._deadline()
+                    )
 
 
-async def drop_marker(objects: ObjectStore, bucket: str, key: str, deadline: float) -> None:
+async def remove_delete_marker(
+    objects: ObjectStore, bucket: str, key: str, deadline: float
+) -> None:
     """Deletes a key's delete marker in an unversioned bucket, unless a client has written the key since."""
 
     def is_marker(record: Record, _current: bool) -> bool:

@@ -19,7 +19,7 @@ _UNTYPED = ("binary/octet-stream", "application/octet-stream")
 TAGS, PROTECTION = "tags", "retention or legal hold"
 
 
-def description_differences(there: Record, here: Record) -> list[str]:
+def immutable_attribute_differences(there: Record, here: Record) -> list[str]:
     """Names what differs among the attributes that only writing the object again can change."""
     pairs = {
         "headers": (_headers(there), _headers(here)),
@@ -28,7 +28,7 @@ def description_differences(there: Record, here: Record) -> list[str]:
     return [name for name, (theirs, ours) in pairs.items() if theirs != ours]
 
 
-def layout_differences(there: Record, here: Record) -> list[str]:
+def upload_layout_differences(there: Record, here: Record) -> list[str]:
     """Names what differs among the attributes that describe how the data was uploaded."""
     same = {
         "ETag": there.etag == here.etag,
@@ -39,7 +39,7 @@ def layout_differences(there: Record, here: Record) -> list[str]:
     return [name for name, is_same in same.items() if not is_same]
 
 
-def is_equally_encrypted(there: Record, here: Record) -> bool:
+def is_encryption_preserved(there: Record, here: Record) -> bool:
     """A plaintext object may be encrypted here, by the bucket's default. The reverse is never acceptable."""
     method, key = there.system.get(METHOD), there.system.get(KEY_ID)
     if method is None:

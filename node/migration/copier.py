@@ -15,8 +15,8 @@ from functools import partial
 from iam.errors import DirectoryError
 from node.errors import ClientError, CodedError, HoldfastError, NoSuchUpload
 from node.migration.importer import ETAG, LOST, Importer, is_outdated, mark_up_to_date
-from node.migration.source import Source, SourceChanged, SourceReader
-from node.migration.source_metadata import encryption_of, kept_headers
+from node.migration.source import SourceBucket, SourceChanged, SourceReader
+from node.migration.source_metadata import encryption_of, preserved_headers
 from node.migration.source_parts import part_count
 from node.migration.source_versions import SourceVersion
 from node.model import cold_storage
@@ -29,8 +29,8 @@ from node.model.versions import ORIGIN, public_id
 from node.objects.store import ObjectStore
 from node.objects.upload_records import UploadRecords
 from node.protocol.record import Part, Record
-from node.runtime.ports import Clock
-from node.shards.bodies import CopySourceBody
+from node.runtime.interfaces import Clock
+from node.shards.upload_bodies import CopySourceBody
 
 MIGRATION_WRITE_S = 60.0  # to commit a version, once its data is here
 
@@ -128,7 +128,7 @@ class Copier:
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_WRITE_S
 
-    async def copy(self, source: Source, bucket: str, one: SourceVersion) -> CopyResult:
+    async def copy(self, source: SourceBucket, bucket: str, one: SourceVersion) -> CopyResult:
         """Raises Superseded if a client wrote the key here, Changed, or CodedError if either side refuses it."""
         if one.is_marker:
             await self._importer.delete(
@@ -140,7 +140,7 @@ class Copier:
         return await self._execute(self._importer, bucket, reading, plan)
 
     async def repair(
-        self, source: Source, bucket: str, one: SourceVersion, record: Record
+        self, source: SourceBucket, bucket: str, one: SourceVersion, record: Record
     ) -> CopyResult | None:
         """Stores the copy `record` again if it lacks an attribute that can be kept. Returns None if it lacks none.
 
@@ -178,7 +178,7 @@ class Copier:
         if is_etag_opaque and self._importer.keeps_source_names and _is_plain(one.etag):
             system[ETAG] = one.etag
         new = NewObject(
-            headers=kept_headers(there),
+            headers=preserved_headers(there),
             metadata=there.metadata,
             tags=there.tags,
             checksum_algorithm=algorithm if checksum else "",

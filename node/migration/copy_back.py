@@ -8,13 +8,13 @@ from dataclasses import replace
 from node.errors import ClientError, CodedError
 from node.limits import MIGRATION_DEADLINE_S
 from node.migration import comparison
-from node.migration.cleanup import drop_marker
-from node.migration.importer import mark_copied_back, origin_of
+from node.migration.cleanup import remove_delete_marker
+from node.migration.importer import mark_copied_back, read_copy_origin
 from node.migration.job import Job
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionState, version_suffixes
 from node.migration.key_outcome import KeyOutcome
-from node.migration.source import Source
+from node.migration.source import SourceBucket
 from node.migration.source_existence import source_has
 from node.migration.source_versions import SourceVersion
 from node.model.encryption import KEY_ID, METHOD, Method
@@ -25,8 +25,8 @@ from node.model.versions import public_id
 from node.objects.store import ObjectStore
 from node.protocol.record import CLASS_HEADER, Kind, Record
 from node.remote_s3.client import AmbiguousRefusal, RemoteBucket
-from node.remote_s3.object_metadata import RemoteMetadata, unexpired
-from node.runtime.ports import Clock
+from node.remote_s3.object_metadata import RemoteMetadata, without_expired_retention
+from node.runtime.interfaces import Clock
 from node.s3.imported_settings import parse
 
 # Writes a version of a bucket and key here to a remote bucket, with further headers. Returns its ETag there.
@@ -49,7 +49,7 @@ class CopyBack:
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def run(self, job: Job, source: Source, diff: KeyDiff, outcome: KeyOutcome) -> None:
+    async def run(self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyOutcome) -> None:
         """Writes before it deletes, so that the key is never absent at the source. Running it again is harmless."""
         states = list(diff.states())
         counterparts = {public_id(record): one for one, _, record in states if record is not None}
@@ -63,7 +63,7 @@ class CopyBack:
         for number, record in reversed(list(enumerate(local))):
             there = counterparts.get(public_id(record))
             try:
-                if origin_of(record) is not None:
+                if read_copy_origin(record) is not None:
                     await self._follow_protection(job, source, there, record, outcome)
                     continue
                 outcome.add(versions=1, size_bytes=record.size)
@@ -88,7 +88,7 @@ class CopyBack:
     async def _return(
         self,
         job: Job,
-        source: Source,
+        source: SourceBucket,
         key: str,
         record: Record,
         there: SourceVersion | None,
@@ -122,7 +122,7 @@ class CopyBack:
             job.bucket, key, public_id(record), note, deadline=self._deadline()
         )
 
-    async def _is_same(self, source: Source, there: SourceVersion, record: Record) -> bool:
+    async def _is_same(self, source: SourceBucket, there: SourceVersion, record: Record) -> bool:
         """Returns whether the source has this version, apart from its tags and its protection."""
         if there.is_marker or record.kind == Kind.MARKER:
             return there.is_marker and record.kind == Kind.MARKER
@@ -132,12 +132,12 @@ class CopyBack:
             return False
         described = await source.describe(there)
         is_protected = METHOD not in record.system or METHOD in described.system
-        return is_protected and not comparison.description_differences(described, record)
+        return is_protected and not comparison.immutable_attribute_differences(described, record)
 
     async def _write(
         self,
         job: Job,
-        source: Source,
+        source: SourceBucket,
         key: str,
         record: Record,
         before: SourceVersion | None,
@@ -159,7 +159,7 @@ class CopyBack:
         found = found or (versions[0] if versions else None)
         if is_marker and found is None:
             if not record.version_id:
-                await drop_marker(self._objects, job.bucket, key, self._deadline())
+                await remove_delete_marker(self._objects, job.bucket, key, self._deadline())
             return None
         if found is None or (found.is_marker, found.size) != (is_marker, record.size):
             raise CodedError("InvalidRequest", "the source acknowledged it, but does not list it")
@@ -168,18 +168,18 @@ class CopyBack:
         return found
 
     async def _describe(
-        self, source: Source, there: SourceVersion, record: Record, protection: Protection
+        self, source: SourceBucket, there: SourceVersion, record: Record, protection: Protection
     ) -> bool:
         """Sends the tags and the protection if they differ, and checks the result. Returns whether it sent any."""
         described = await source.describe(there)
         if aspects := self._aspects(described, record, protection):
             version = (("versionId", there.version),) if there.version else ()
             await RemoteMetadata(source.copy_back, there.key, version).update(
-                record, unexpired(protection, self._clock.now()), aspects, str
+                record, without_expired_retention(protection, self._clock.now()), aspects, str
             )
             described = await source.describe(there)
         dropped: list[str] = [*self._aspects(described, record, protection)]
-        dropped += comparison.description_differences(described, record)
+        dropped += comparison.immutable_attribute_differences(described, record)
         if (
             METHOD in record.system
             and METHOD not in described.system
@@ -205,7 +205,7 @@ class CopyBack:
     async def _follow_protection(
         self,
         job: Job,
-        source: Source,
+        source: SourceBucket,
         there: SourceVersion | None,
         record: Record,
         outcome: KeyOutcome,
@@ -231,7 +231,7 @@ class CopyBack:
         return await self._objects.protection(job.bucket, key, record, deadline=self._deadline())
 
     async def _delete(
-        self, job: Job, source: Source, one: SourceVersion, outcome: KeyOutcome
+        self, job: Job, source: SourceBucket, one: SourceVersion, outcome: KeyOutcome
     ) -> None:
         """Deletes a version that a client deleted here by its id."""
         version = (("versionId", one.version),)
@@ -254,7 +254,7 @@ class CopyBack:
 
 def _is_shared(record: Record, counterparts: Mapping[str, SourceVersion]) -> bool:
     """The null version of a client has the id of the one that it replaced, but not its data."""
-    has_own_id = bool(record.version_id) or origin_of(record) is not None
+    has_own_id = bool(record.version_id) or read_copy_origin(record) is not None
     return has_own_id and public_id(record) in counterparts
 
 

@@ -19,7 +19,7 @@ import msgspec
 
 from node.errors import ClientError, TargetFailed
 from node.limits import MAX_MIGRATION_REPORT_LINES, MIB, MIGRATION_DEADLINE_S
-from node.migration.importer import origin_of
+from node.migration.importer import read_copy_origin
 from node.migration.job import CrossCheckResult, Job, Totals
 from node.migration.job_store import JobStore
 from node.migration.key_diff import version_suffixes
@@ -28,7 +28,7 @@ from node.model.listings import ListedVersion
 from node.model.versions import NULL
 from node.objects.store import ObjectStore
 from node.remote_s3.client import RemoteBucket
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 from node.s3.imported_settings import parse
 
 _PAGE = "997"  # a prime, so that these pages end at other entries than those of the copy
@@ -205,7 +205,7 @@ def _classify_versions(entries: Sequence[_Entry], here: _LocalKey) -> _Classific
         copy = by_mark.get(mark) or (null if entry.version == NULL else None)
         if copy is None:
             found = verdict.superseded if mark in here.deleted else verdict.missing
-        elif entry.version == NULL and origin_of(copy.record) is None:
+        elif entry.version == NULL and read_copy_origin(copy.record) is None:
             found = verdict.superseded
         else:
             found = verdict.copied if copy.size == entry.size else verdict.missing
@@ -216,7 +216,7 @@ def _classify_versions(entries: Sequence[_Entry], here: _LocalKey) -> _Classific
 def _classify_current(entries: Sequence[_Entry], here: _LocalKey) -> _Classification:
     """The current version here must be a copy of the same size, unless a client changed the key here."""
     newest = here.versions[0] if here.versions else None
-    if here.deleted or (newest is not None and origin_of(newest.record) is None):
+    if here.deleted or (newest is not None and read_copy_origin(newest.record) is None):
         return _Classification([], [*entries], [])
     if newest is not None and not newest.is_marker and newest.size == entries[0].size:
         return _Classification([*entries], [], [])

@@ -17,7 +17,7 @@ from node.migration.job import MIGRATION, Job
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionState
 from node.migration.key_scanner import KeyScanner
-from node.migration.source import Source, Sources
+from node.migration.source import SourceBucket, SourceBucketFactory
 from node.migration.source_versions import SourceVersion
 from node.model.versions import NULL, sort_key_of
 from node.quorum.erasure_sets import Cluster
@@ -29,7 +29,7 @@ MIGRATION_FETCHES = 64  # concurrent on-demand copies
 class FetchRequest:
     """The version `one` that a client requested, and the versions that must be copied `first`."""
 
-    source: Source
+    source: SourceBucket
     one: SourceVersion
     first: tuple[SourceVersion, ...] = ()
 
@@ -42,7 +42,7 @@ class Fetcher:
         cluster: Cluster,
         buckets: BucketRegistry,
         job_store: JobStore,
-        sources: Sources,
+        sources: SourceBucketFactory,
         scanner: KeyScanner,
         copier: Copier,
     ) -> None:
@@ -76,7 +76,7 @@ class Fetcher:
             )
         return None
 
-    def source(self, job: Job) -> Source:
+    def source(self, job: Job) -> SourceBucket:
         return self._sources.of(job)
 
     async def missing(
@@ -135,7 +135,7 @@ class Fetcher:
 
 
 def _with_successor(
-    source: Source, diff: KeyDiff, wanted: FetchRequest | None
+    source: SourceBucket, diff: KeyDiff, wanted: FetchRequest | None
 ) -> FetchRequest | None:
     """Adds the newest other missing version if an older one is here, which would otherwise become current."""
     coming = (*wanted.first, wanted.one) if wanted else ()
@@ -147,7 +147,7 @@ def _with_successor(
     return wanted
 
 
-def _fetch_request(source: Source, diff: KeyDiff, version: str) -> FetchRequest | None:
+def _fetch_request(source: SourceBucket, diff: KeyDiff, version: str) -> FetchRequest | None:
     """Copies the newest version before an older one, which would otherwise appear to be current."""
     missing = [one for one, state, _ in diff.states() if state is VersionState.MISSING]
     if not version:

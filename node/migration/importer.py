@@ -62,7 +62,7 @@ class CopyOrigin:
     mtime_ns: int
 
 
-def origin_of(record: Record) -> CopyOrigin | None:
+def read_copy_origin(record: Record) -> CopyOrigin | None:
     """Returns None for a version that a client wrote, or whose metadata a client changed."""
     if ORIGIN not in record.system:
         return None
@@ -88,7 +88,7 @@ def mark_client_modified(system: Mapping[str, str]) -> dict[str, str]:
     return {SOURCE_ID: "", **kept} if ORIGIN in system else kept  # the source's id keeps working
 
 
-def source_version_of(record: Record) -> str:
+def source_version_id(record: Record) -> str:
     """Returns the id that a copy has at the source, or "" for the null version.
 
     A copy made by release 0.1.0 has only its mark, which gives the id if that was a UUID.

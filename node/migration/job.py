@@ -334,7 +334,7 @@ def unverified_reason(job: Job, *, complete: bool = False) -> str:
     return ""
 
 
-def rate(job: Job) -> tuple[float, float]:
+def recent_throughput(job: Job) -> tuple[float, float]:
     """Returns the versions and bytes per second over the most recent ranges."""
     if len(job.marks) < 2:
         return 0.0, 0.0
@@ -347,7 +347,7 @@ def rate(job: Job) -> tuple[float, float]:
 
 def estimated_remaining_s(job: Job) -> float | None:
     """Returns the estimated seconds until the task completes, or None if unknown."""
-    versions, size_bytes = rate(job)
+    versions, size_bytes = recent_throughput(job)
     if job.is_idle or job.ahead.after is not None or not versions:
         return None
     by_bytes = (job.ahead.size_bytes - job.tally.size_bytes) / size_bytes if size_bytes else 0.0

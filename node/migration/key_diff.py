@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from node.migration.importer import RETURNED, CopyOrigin, origin_of
+from node.migration.importer import RETURNED, CopyOrigin, read_copy_origin
 from node.migration.source_versions import SourceVersion, version_suffix
 from node.model.listings import ListedVersion
 from node.model.versions import NULL
@@ -44,7 +44,7 @@ class KeyDiff:
     def _state(self, one: SourceVersion, record: Record | None) -> VersionState:
         if record is None:
             return VersionState.SUPERSEDED if one.mark in self.deleted else VersionState.MISSING
-        origin = origin_of(record)
+        origin = read_copy_origin(record)
         if origin is None:
             return VersionState.SUPERSEDED
         if one.is_null and (origin.etag, origin.mtime_ns) != (one.etag, one.mtime_ns):
@@ -61,7 +61,7 @@ class KeyDiff:
                 return False
             return one.version_id != NULL or not has_null
 
-        return tuple(one for one in self.local if is_gone(one, origin_of(one.record)))
+        return tuple(one for one in self.local if is_gone(one, read_copy_origin(one.record)))
 
     def current(self) -> tuple[SourceVersion | None, ListedVersion | None]:
         """Returns the current object on each side, or None where the key does not exist."""

@@ -7,15 +7,15 @@ from dataclasses import dataclass
 from itertools import groupby
 
 from node.limits import MIGRATION_BATCH, MIGRATION_DEADLINE_S
-from node.migration.importer import origin_of
+from node.migration.importer import read_copy_origin
 from node.migration.job import Job
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff
-from node.migration.source import Source
+from node.migration.source import SourceBucket
 from node.migration.source_versions import SourceVersion
 from node.model.listings import ListedVersion
 from node.objects.store import ObjectStore
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 _PAGE = 1000
 
@@ -40,7 +40,7 @@ class KeyScanner:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
     async def batches(
-        self, source: Source, job: Job, after: str, until: str
+        self, source: SourceBucket, job: Job, after: str, until: str
     ) -> AsyncIterator[KeyBatch]:
         """Yields the keys of either side after `after`, up to `until` ("" for no limit)."""
         there = await self._source_keys(source, after, until)
@@ -53,7 +53,7 @@ class KeyScanner:
             keys = {key for key in (*there, *local) if _between(key, after, end)}
             for key in keys - there.keys():
                 # One listing is not enough to treat a copy as deleted at the source.
-                if any(origin_of(one.record) for one in local[key]):
+                if any(read_copy_origin(one.record) for one in local[key]):
                     there[key] = await source.key(key)
             diffs = tuple(
                 KeyDiff(
@@ -67,7 +67,7 @@ class KeyScanner:
             yield KeyBatch(diffs, end)
             after = end
 
-    async def diff(self, source: Source, job: Job, key: str) -> KeyDiff:
+    async def diff(self, source: SourceBucket, job: Job, key: str) -> KeyDiff:
         """Returns the current difference for one key."""
         local = await local_versions(self._objects, job.bucket, key, self._deadline())
         deleted = await self._job_store.deleted_of(job.bucket, key, deadline=self._deadline())
@@ -76,7 +76,7 @@ class KeyScanner:
         )
 
     async def _source_keys(
-        self, source: Source, after: str, until: str
+        self, source: SourceBucket, after: str, until: str
     ) -> dict[str, tuple[SourceVersion, ...]]:
         found: dict[str, tuple[SourceVersion, ...]] = {}
         cursor: str | None = after

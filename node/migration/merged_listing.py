@@ -13,7 +13,7 @@ from node.migration.job import Job
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionState
 from node.migration.key_scanner import local_versions
-from node.migration.source import Source
+from node.migration.source import SourceBucket
 from node.migration.source_metadata import REDUCED
 from node.migration.source_versions import SourceVersion
 from node.model.listings import ListedObject, ListedVersion, Listing, VersionListing
@@ -165,7 +165,7 @@ class MergedListing:
 
     async def _page(self, job: Job, asked: _ListRequest, after: str) -> _MergedPage:
         """Merges one page of each side, up to the last key that both cover."""
-        source: Source = self._fetcher.source(job)
+        source: SourceBucket = self._fetcher.source(job)
         there = await source.page(
             after, prefix=asked.prefix, delimiter=asked.delimiter, limit=asked.limit
         )

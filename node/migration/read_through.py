@@ -31,7 +31,7 @@ from node.migration.job import MIGRATION
 from node.migration.job_store import JobStore
 from node.migration.key_diff import version_suffixes
 from node.migration.merged_listing import MergedListing
-from node.migration.source_metadata import kept_headers
+from node.migration.source_metadata import preserved_headers
 from node.model.buckets import NO_SETTINGS, BucketInfo
 from node.model.conditions import check_read
 from node.model.encryption import Encryption
@@ -131,7 +131,7 @@ class ReadThrough(ObjectStore):
     def _as_copied(self, wanted: FetchRequest, existing: Record) -> Record:
         """Returns a version at the source as clients will see its copy."""
         system = existing.system | self._importer.identity(wanted.one)
-        return records.replace(existing, headers=kept_headers(existing), system=system)
+        return records.replace(existing, headers=preserved_headers(existing), system=system)
 
     # ---- reading --------------------------------------------------------------------------------
     async def head(

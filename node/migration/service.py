@@ -13,7 +13,7 @@ from node.migration.importer import Importer
 from node.migration.job_store import JobStore
 from node.migration.key_scanner import KeyScanner
 from node.migration.read_through import ReadThrough
-from node.migration.source import Sources
+from node.migration.source import SourceBucketFactory
 from node.migration.tasks import TaskRunner
 from node.migration.verifier import Verifier
 from node.migration.worker import MigrationWorker
@@ -39,7 +39,7 @@ class MigrationService:
         cluster, lister = cases.writes.cluster, cases.lister
         clock = cluster.clock
         self.create_key = create_key
-        self.sources = Sources(endpoints, clock)
+        self.sources = SourceBucketFactory(endpoints, clock)
         self.job_store = JobStore(documents, lister)
         self.importer = Importer(cases)
         copier = Copier(objects, self.importer, cases.uploads.uploads, create_key, clock)

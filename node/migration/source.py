@@ -13,17 +13,17 @@ from functools import partial
 from node.errors import CodedError, PreconditionFailed, TargetFailed
 from node.limits import MIB
 from node.migration.job import Job
-from node.migration.source_listing import document
-from node.migration.source_metadata import losses_in, record_of
+from node.migration.source_listing import parse_xml
+from node.migration.source_metadata import record_of, unsupported_attributes
 from node.migration.source_pages import PLAIN, SourcePages
 from node.migration.source_parts import part_count, parts_of
 from node.migration.source_versions import SourceVersion
 from node.model.objects import MemoryCredit
 from node.protocol import record as records
 from node.protocol.record import Part, Record
-from node.remote_s3.client import Endpoints, Pairs, RemoteBucket, UnknownEndpoint, refusal
+from node.remote_s3.client import Endpoints, Pairs, RemoteBucket, UnknownEndpoint, response_error
 from node.runtime.http_client import HttpResponse
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 from node.s3.messages.codec import strip_etag
 
 MIGRATION_RANGE_BYTES = 4 * MIB  # read with one request and held in memory
@@ -34,7 +34,7 @@ _WITH_CHECKSUM = {"x-amz-checksum-mode": "ENABLED"}
 ThrottleDelay = Callable[[float], Awaitable[None]]
 
 
-async def no_delay(_worked_s: float) -> None:
+async def no_throttle(_worked_s: float) -> None:
     """Does not throttle, because a client is waiting."""
 
 
@@ -42,7 +42,7 @@ class SourceChanged(PreconditionFailed):
     """The listed version was deleted or replaced at the source."""
 
 
-class Source:
+class SourceBucket:
     """A source bucket. Methods raise TargetFailed or TargetDown if it is unreachable, and CodedError if it refuses."""
 
     def __init__(
@@ -76,7 +76,9 @@ class Source:
         if is_small and len(answer.body) != one.size:
             raise SourceChanged()
         record = await self._described(one, answer.headers)
-        return SourceReader(self, one, record, 0, one.size, answer.body, losses_in(answer.headers))
+        return SourceReader(
+            self, one, record, 0, one.size, answer.body, unsupported_attributes(answer.headers)
+        )
 
     async def may_read(self, one: SourceVersion) -> bool:
         answer = await self._request(one, "HEAD", (), {})
@@ -125,7 +127,7 @@ class Source:
     def _successful(self, answer: HttpResponse) -> HttpResponse:
         if 200 <= answer.status < 300:
             return answer
-        error = refusal(answer)
+        error = response_error(answer)
         if answer.status == 403 and _DENIED in answer.body:  # only this object is denied
             raise CodedError("AccessDenied", f"{self.name} {error}")
         if isinstance(error, TargetFailed):
@@ -141,7 +143,7 @@ class Source:
             answer = self._successful(await self._request(one, "GET", (("tagging", ""),), {}))
             tags = {
                 tag.findtext("{*}Key", ""): tag.findtext("{*}Value", "")
-                for tag in document(answer.body).iterfind("{*}TagSet/{*}Tag")
+                for tag in parse_xml(answer.body).iterfind("{*}TagSet/{*}Tag")
             }
         return record_of(one, headers, tags)
 
@@ -155,7 +157,7 @@ class SourceReader:
 
     def __init__(
         self,
-        source: Source,
+        source: SourceBucket,
         one: SourceVersion,
         record: Record,
         start: int,
@@ -200,26 +202,28 @@ class SourceReader:
         """Does nothing: no connection is held between ranges."""
 
 
-class Sources:
-    """Creates `Source` clients for the configured remote targets."""
+class SourceBucketFactory:
+    """Creates `SourceBucket` clients for the configured remote targets."""
 
     def __init__(self, endpoints: Endpoints, clock: Clock) -> None:
         self._endpoints = endpoints
         self._clock = clock
 
-    def of(self, job: Job, rest: ThrottleDelay = no_delay) -> Source:
+    def of(self, job: Job, rest: ThrottleDelay = no_throttle) -> SourceBucket:
         """Returns the job's source, throttled by `rest`. Raises UnknownEndpoint."""
         return self._source(job.target, job.source, job.versioned, rest)
 
-    def named(self, target: str, bucket: str = "", *, versioned: bool = False) -> Source:
+    def named(self, target: str, bucket: str = "", *, versioned: bool = False) -> SourceBucket:
         """Returns the source of a migration that has not started. Raises CodedError for an unknown target."""
         try:
-            return self._source(target, bucket, versioned, no_delay)
+            return self._source(target, bucket, versioned, no_throttle)
         except UnknownEndpoint as error:
             raise CodedError("NoSuchTarget", str(error)) from None
 
-    def _source(self, target: str, bucket: str, versioned: bool, rest: ThrottleDelay) -> Source:
-        row = "ask_source" if rest is no_delay else "read_source"
+    def _source(
+        self, target: str, bucket: str, versioned: bool, rest: ThrottleDelay
+    ) -> SourceBucket:
+        row = "ask_source" if rest is no_throttle else "read_source"
         retrying = self._endpoints.bucket(target, bucket, row=row)
         copy_back = self._endpoints.bucket(target, bucket)
-        return Source(f"{target}/{bucket}", retrying, copy_back, versioned, self._clock, rest)
+        return SourceBucket(f"{target}/{bucket}", retrying, copy_back, versioned, self._clock, rest)

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from node.errors import CodedError
-from node.migration.source import Source
-from node.remote_s3.client import AmbiguousRefusal, refusal
+from node.migration.source import SourceBucket
+from node.remote_s3.client import AmbiguousRefusal, response_error
 
 _ABSENT = ("NoSuchKey", "NoSuchVersion")
 _DELETE_MARKER = "x-amz-delete-marker"
 
 
-async def source_has(source: Source, key: str, version: str) -> bool:
+async def source_has(source: SourceBucket, key: str, version: str) -> bool:
     """Returns whether the source has this version or delete marker; for version "", a current object.
 
     Raises CodedError if the response is inconclusive, and TargetFailed if the source is failing. It sends a GET
@@ -20,7 +20,7 @@ async def source_has(source: Source, key: str, version: str) -> bool:
     answer = await source.bucket.request("GET", key, query, {"range": "bytes=0-0"})
     if answer.status in (200, 206, 405, 416):  # 405: a delete marker; 416: an empty object
         return True
-    error = refusal(answer)
+    error = response_error(answer)
     if answer.status == 404 and isinstance(error, CodedError) and error.code in _ABSENT:
         return bool(version) and answer.headers.get(_DELETE_MARKER) == "true"
     raise CodedError("AccessDenied", str(error)) if isinstance(error, AmbiguousRefusal) else error

@@ -34,7 +34,7 @@ class RawPage:
         return [*(one.key for one in self.versions), *self.prefixes]
 
 
-def document(data: bytes) -> Element:
+def parse_xml(data: bytes) -> Element:
     """Raises TargetFailed if the data is not XML, such as a proxy's error page or a response that was cut off."""
     try:
         root: Element = fromstring(data)
@@ -43,9 +43,9 @@ def document(data: bytes) -> Element:
     return root
 
 
-def page_of(data: bytes, *, with_versions: bool) -> RawPage:
+def parse_page(data: bytes, *, with_versions: bool) -> RawPage:
     """Raises TargetFailed unless the response states whether and where the listing continues."""
-    root = document(data)
+    root = parse_xml(data)
     fields = _fields(root)
     truncated = fields.get("IsTruncated", "").strip().lower()
     if truncated not in ("true", "false"):
@@ -80,22 +80,22 @@ def _version(fields: dict[str, str], key: str, is_marker: bool) -> SourceVersion
         key=key,
         version=fields.get("VersionId", ""),
         etag=strip_etag(fields.get("ETag", "")),
-        size=integer(fields.get("Size") or "0"),
-        mtime_ns=time_ns(fields.get("LastModified", "")),
+        size=parse_integer(fields.get("Size") or "0"),
+        mtime_ns=parse_time_ns(fields.get("LastModified", "")),
         is_marker=is_marker,
         is_latest=fields.get("IsLatest", "").lower() != "false",
         storage_class=fields.get("StorageClass", ""),
     )
 
 
-def integer(text: str) -> int:
+def parse_integer(text: str) -> int:
     """Parses a size or a count. Raises TargetFailed if the text is not one."""
     if not (text.isascii() and text.strip().isdigit() and len(text) <= 20):
         raise TargetFailed(f"returned an invalid number: {text[:40]!r}")
     return int(text)
 
 
-def time_ns(text: str) -> int:
+def parse_time_ns(text: str) -> int:
     """Parses an ISO date without rounding it."""
     try:
         when = datetime.fromisoformat(text)

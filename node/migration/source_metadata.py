@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from node.errors import CodedError
-from node.migration.source_listing import time_ns
+from node.migration.source_listing import parse_time_ns
 from node.migration.source_parts import part_count
 from node.migration.source_versions import SourceVersion
 from node.model.checksums import ALGORITHMS, COMPOSITE
@@ -52,7 +52,7 @@ def protection_of(headers: Mapping[str, str]) -> Protection:
     if mode and until:
         if mode.upper() not in (*Mode,):
             raise CodedError("InvalidRequest", f"its retention mode {mode[:40]!r} is unknown")
-        found = replace(found, mode=Mode(mode.upper()), until_ns=time_ns(until))
+        found = replace(found, mode=Mode(mode.upper()), until_ns=parse_time_ns(until))
     return replace(found, legal_hold=hold.upper() == "ON") if hold else found
 
 
@@ -85,14 +85,14 @@ def encryption_of(there: Record) -> Encryption | None:
     return Encryption(method=there.system[METHOD], key_id=there.system.get(KEY_ID, ""))
 
 
-def kept_headers(there: Record) -> dict[str, str]:
+def preserved_headers(there: Record) -> dict[str, str]:
     """Returns the headers of the copy. A class such as GLACIER would mean to clients that the data is unavailable."""
     if there.headers.get(CLASS_HEADER, STANDARD) in _KEPT_CLASSES:
         return there.headers
     return {name: text for name, text in there.headers.items() if name != CLASS_HEADER}
 
 
-def losses_in(headers: Mapping[str, str]) -> tuple[str, ...]:
+def unsupported_attributes(headers: Mapping[str, str]) -> tuple[str, ...]:
     """Names the attributes in the source's headers that a copy does not have."""
     lost = []
     if (storage_class := headers.get(CLASS_HEADER) or STANDARD) not in _KEPT_CLASSES:

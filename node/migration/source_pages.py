@@ -19,7 +19,7 @@ from itertools import pairwise
 
 from node.errors import TargetFailed
 from node.limits import MIB
-from node.migration.source_listing import Markers, RawPage, page_of
+from node.migration.source_listing import Markers, RawPage, parse_page
 from node.migration.source_versions import SourceVersion, with_sort_keys
 from node.remote_s3.client import RemoteBucket
 
@@ -221,7 +221,7 @@ class SourcePages:
         )
         answer = await self._bucket.call("GET", "", query, PLAIN, max_bytes=_LISTING_BYTES)
         try:
-            raw = page_of(answer.body, with_versions=self._versioned)
+            raw = parse_page(answer.body, with_versions=self._versioned)
             if answer.headers.get("server", "").startswith("SeaweedFS") or _shows_directories(raw):
                 self._walks_directories = True
         except TargetFailed as error:

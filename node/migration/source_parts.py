@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from node.errors import TargetFailed
 from node.limits import MAX_PARTS, MIGRATION_CONCURRENCY
-from node.migration.source_listing import document, integer
+from node.migration.source_listing import parse_integer, parse_xml
 from node.protocol.record import Part
 from node.remote_s3.client import Pairs
 from node.runtime.http_client import HttpResponse
@@ -55,11 +55,13 @@ async def _listed(ask: SendRequest, count: int) -> dict[int, int]:
     while len(sizes) < count:
         answer = await ask("GET", (("attributes", ""),), headers)
         try:
-            root = document(answer.body if answer.status == 200 else b"")
+            root = parse_xml(answer.body if answer.status == 200 else b"")
         except TargetFailed:
             break
         page = {
-            integer(part.findtext("{*}PartNumber", "")): integer(part.findtext("{*}Size") or "0")
+            parse_integer(part.findtext("{*}PartNumber", "")): parse_integer(
+                part.findtext("{*}Size") or "0"
+            )
             for part in root.iterfind("{*}ObjectParts/{*}Part")
         }
         marker = root.findtext("{*}ObjectParts/{*}NextPartNumberMarker")
@@ -88,7 +90,7 @@ async def _probed(
                 continue
             if answer.status >= 300 or answer.headers.get("x-amz-mp-parts-count") != str(count):
                 return {}
-            sizes[number] = integer(answer.headers.get("content-length", "0"))
+            sizes[number] = parse_integer(answer.headers.get("content-length", "0"))
     # MinIO refuses the HEAD for an empty part, and only the last part can be empty there.
     if len(sizes) == count - 1:
         last = max(sizes, default=0)

@@ -15,11 +15,11 @@ from node.model.versions import (
     LAST,
     NULL,
     NULL_SUFFIX,
-    is_own_id,
+    is_native_id,
     sort_key_of,
     sort_key_suffix,
     source_id_suffix,
-    time_of,
+    timestamp_us,
 )
 from node.protocol.record import Record
 
@@ -58,15 +58,15 @@ def version_suffix(record: Record) -> str:
 def with_sort_keys(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, ...]:
     """Returns one key's versions newest first, each with its sort key. The input is in listing order."""
     known = list(versions)
-    if all(is_own_id(one.version) for one in known):
+    if all(is_native_id(one.version) for one in known):
         found = [replace(one, sort_key=one.version) for one in known]
         return tuple(sorted(found, key=lambda one: one.sort_key))
     result: list[SourceVersion] = []
     moment = 0
     for one in reversed(_newest_first(known)):
         moment = max(one.mtime_ns // 1000, moment + 1)
-        if is_own_id(one.version):  # mixed with a null version or with migrated versions
-            moment = max(moment, time_of(one.version))
+        if is_native_id(one.version):  # mixed with a null version or with migrated versions
+            moment = max(moment, timestamp_us(one.version))
             sort_key = one.version
         else:
             sort_key = (

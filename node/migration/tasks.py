@@ -11,11 +11,11 @@ from node.limits import MIGRATION_DEADLINE_S
 from node.migration import comparison
 from node.migration.copier import Copier, CopyResult
 from node.migration.copy_back import CopyBack
-from node.migration.importer import RETURNED, RETURNED_ID, origin_of, source_version_of
+from node.migration.importer import RETURNED, RETURNED_ID, read_copy_origin, source_version_id
 from node.migration.job import Job, Task
 from node.migration.key_diff import KeyDiff, VersionState
 from node.migration.key_outcome import KeyOutcome
-from node.migration.source import Source, SourceChanged
+from node.migration.source import SourceBucket, SourceChanged
 from node.migration.source_existence import source_has
 from node.migration.source_versions import SourceVersion
 from node.migration.verifier import Verifier, is_copy, stored_differences
@@ -25,9 +25,9 @@ from node.model.versions import NULL, SOURCE_ID, VERSIONING, public_id
 from node.objects.store import ObjectStore
 from node.protocol import record as records
 from node.protocol.record import Record
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
-_Work = Callable[[Job, Source, KeyDiff, KeyOutcome], Awaitable[None]]
+_Work = Callable[[Job, SourceBucket, KeyDiff, KeyOutcome], Awaitable[None]]
 
 
 class TaskRunner:
@@ -57,13 +57,15 @@ class TaskRunner:
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def run(self, job: Job, source: Source, diff: KeyDiff) -> KeyOutcome:
+    async def run(self, job: Job, source: SourceBucket, diff: KeyDiff) -> KeyOutcome:
         outcome = KeyOutcome(diff.key)
         if job.task is not Task.REPAIR or diff.key.startswith(job.prefix):
             await self._work[job.task](job, source, diff, outcome)
         return outcome
 
-    async def _copy(self, job: Job, source: Source, diff: KeyDiff, outcome: KeyOutcome) -> None:
+    async def _copy(
+        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyOutcome
+    ) -> None:
         """Copies the newest version first, so that clients get the right one soonest.
 
         If that one cannot be copied, no older one is: clients would take it for the current version.
@@ -92,7 +94,9 @@ class TaskRunner:
                     outcome.name(one.version, str(error), failed=1)
             held_up = not covered and outcome.tally.failed > failed
 
-    async def _drop_null(self, job: Job, source: Source, diff: KeyDiff, new: SourceVersion) -> None:
+    async def _drop_null(
+        self, job: Job, source: SourceBucket, diff: KeyDiff, new: SourceVersion
+    ) -> None:
         """Deletes the local null version once the source confirms that it has replaced it."""
         if not new.is_marker:
             await source.describe(new)  # raises Changed unless it has the listed ETag
@@ -102,7 +106,9 @@ class TaskRunner:
             if one.version_id == NULL:
                 await self._drop(job.bucket, diff.key, one.record)
 
-    async def _switch(self, job: Job, source: Source, diff: KeyDiff, outcome: KeyOutcome) -> None:
+    async def _switch(
+        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyOutcome
+    ) -> None:
         await self._copy(job, source, diff, outcome)
         for one in diff.deleted_at_source():
             try:
@@ -119,16 +125,18 @@ class TaskRunner:
         """Deletes this very copy. Raises PreconditionFailed if it was replaced or changed meanwhile."""
         info = await self._objects.head_bucket(bucket, deadline=self._deadline())
         version = public_id(record) if VERSIONING in info.settings else ""
-        origin = origin_of(record)
+        origin = read_copy_origin(record)
         await self._objects.expire(
             bucket,
             key,
             version,
-            lambda there, _: origin is not None and origin_of(there) == origin,
+            lambda there, _: origin is not None and read_copy_origin(there) == origin,
             deadline=self._deadline(),
         )
 
-    async def _repair(self, job: Job, source: Source, diff: KeyDiff, outcome: KeyOutcome) -> None:
+    async def _repair(
+        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyOutcome
+    ) -> None:
         """Copies what is missing, and corrects the copies that differ from the source."""
         await self._copy(job, source, diff, outcome)
         for one, state, record in diff.states():
@@ -152,14 +160,16 @@ class TaskRunner:
         bucket, version, theirs = job.bucket, public_id(record), initial_protection(there)
 
         def retag(now: Record) -> Record:
-            return records.replace(now, tags=there.tags) if origin_of(now) is not None else now
+            return (
+                records.replace(now, tags=there.tags) if read_copy_origin(now) is not None else now
+            )
 
         def protect(now: Protection) -> Protection:
             now_ns = int(self._clock.now() * 1e9)
             retained = now.retained(theirs.mode, theirs.until_ns, now_ns, bypass=True)
             return replace(retained, legal_hold=theirs.legal_hold)
 
-        has_tags = origin_of(record) is not None and there.tags != record.tags
+        has_tags = read_copy_origin(record) is not None and there.tags != record.tags
         if has_tags:
             await self._objects.revise(
                 bucket, key, retag, version=version, deadline=self._deadline()
@@ -185,13 +195,13 @@ def _count(outcome: KeyOutcome, one: SourceVersion, copied: CopyResult) -> None:
         outcome.name(one.version, "; ".join(copied.lost))
 
 
-async def _still_has(source: Source, key: str, record: Record) -> bool:
+async def _still_has(source: SourceBucket, key: str, record: Record) -> bool:
     """Returns whether the source still has a copy's original. Raises CodedError if that is inconclusive."""
-    origin = origin_of(record)
+    origin = read_copy_origin(record)
     assert origin is not None
     if not source.versioned:
         return await source_has(source, key, "")
-    source_id = source_version_of(record) or NULL
+    source_id = source_version_id(record) or NULL
     is_known = (
         RETURNED_ID in record.system if RETURNED in record.system else record.system.get(SOURCE_ID)
     )
@@ -205,5 +215,5 @@ async def _still_has(source: Source, key: str, record: Record) -> bool:
     return any(one.mark == origin.mark for one in await source.key(key))
 
 
-def reason_of(error: HoldfastError) -> str:
+def error_text(error: HoldfastError) -> str:
     return str(error) or type(error).__name__

@@ -8,13 +8,13 @@ from dataclasses import replace
 from node.errors import ClientError
 from node.limits import MIGRATION_DEADLINE_S
 from node.migration import comparison
-from node.migration.importer import RETURNED, missing_attributes, origin_of
+from node.migration.importer import RETURNED, missing_attributes, read_copy_origin
 from node.migration.job import ATTRIBUTES, Job, Task
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionState
 from node.migration.key_outcome import KeyOutcome
 from node.migration.key_scanner import local_versions
-from node.migration.source import Source
+from node.migration.source import SourceBucket
 from node.migration.source_versions import SourceVersion
 from node.model import cold_storage
 from node.model.objects import ObjectReader
@@ -22,7 +22,7 @@ from node.model.protection import initial_protection
 from node.model.versions import public_id
 from node.objects.store import ObjectStore
 from node.protocol.record import Kind, Record
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 _SETTLED = (VersionState.PRESENT, VersionState.SUPERSEDED)
 
@@ -36,7 +36,7 @@ class Verifier:
     def _deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def run(self, job: Job, source: Source, diff: KeyDiff, outcome: KeyOutcome) -> None:
+    async def run(self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyOutcome) -> None:
         if any(state not in _SETTLED for _, state, _ in diff.states()):
             diff = await self._refreshed(job, diff)
         order: list[str] = []
@@ -67,7 +67,12 @@ class Verifier:
         return replace(diff, local=local, deleted=frozenset(deleted))
 
     async def _compare(
-        self, job: Job, source: Source, one: SourceVersion, record: Record, outcome: KeyOutcome
+        self,
+        job: Job,
+        source: SourceBucket,
+        one: SourceVersion,
+        record: Record,
+        outcome: KeyOutcome,
     ) -> None:
         if found := _listed_difference(one, record):
             outcome.name(one.version, found, different=1)
@@ -77,7 +82,7 @@ class Verifier:
         outcome.add(etags=record.etag != one.etag)
         there = await source.describe(one)
         names = stored_differences(there, record)
-        if origin_of(record) is not None and there.tags != record.tags:
+        if read_copy_origin(record) is not None and there.tags != record.tags:
             names.append(comparison.TAGS)
         if await self.protection_changed_at_source(job, one.key, there, record):
             names.append(comparison.PROTECTION)
@@ -102,7 +107,7 @@ class Verifier:
         return not comparison.same_protection(theirs, ours, now_s)
 
     async def _same_data(
-        self, job: Job, source: Source, one: SourceVersion, record: Record
+        self, job: Job, source: SourceBucket, one: SourceVersion, record: Record
     ) -> bool:
         theirs = await _digest(await source.open(one))
         here = await self._objects.get(
@@ -118,12 +123,14 @@ def is_copy(one: SourceVersion, state: VersionState, record: Record) -> bool:
 
 def stored_differences(there: Record, record: Record) -> list[str]:
     """Names what differs among the attributes that only storing the version again can change."""
-    names = comparison.description_differences(there, record)
+    names = comparison.immutable_attribute_differences(there, record)
     if RETURNED in record.system:  # the source chose its ETag, its checksum and its key
         return names
     if not missing_attributes(record):
-        names += comparison.layout_differences(there, cold_storage.with_original_parts(record))
-    return names if comparison.is_equally_encrypted(there, record) else [*names, "encryption"]
+        names += comparison.upload_layout_differences(
+            there, cold_storage.with_original_parts(record)
+        )
+    return names if comparison.is_encryption_preserved(there, record) else [*names, "encryption"]
 
 
 def _listed_difference(one: SourceVersion, record: Record) -> str:
@@ -131,7 +138,7 @@ def _listed_difference(one: SourceVersion, record: Record) -> str:
         return "is a delete marker on one side only"
     if record.size != one.size:
         return f"has {record.size} bytes here and {one.size} at the source"
-    origin = origin_of(record)
+    origin = read_copy_origin(record)
     if origin is not None and origin.mtime_ns != one.mtime_ns:
         return "has a different modification time"
     return ""

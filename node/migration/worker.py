@@ -28,8 +28,8 @@ from node.migration.job import COPYING, MIGRATION, Counters, Job, KeyRange, Sour
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff
 from node.migration.key_scanner import KeyScanner
-from node.migration.source import Source, Sources
-from node.migration.tasks import TaskRunner, reason_of
+from node.migration.source import SourceBucket, SourceBucketFactory
+from node.migration.tasks import TaskRunner, error_text
 from node.model.versions import VERSIONING
 from node.objects.store import ObjectStore
 from node.observe.log import Log
@@ -66,7 +66,7 @@ class MigrationWorker:
         cluster: Cluster,
         objects: ObjectStore,
         job_store: JobStore,
-        sources: Sources,
+        sources: SourceBucketFactory,
         scanner: KeyScanner,
         tasks: TaskRunner,
         cross_check: CrossCheck,
@@ -137,7 +137,7 @@ class MigrationWorker:
         except MigrationStopped:
             return False
         except HoldfastError as error:
-            await self._wait(bucket, reason_of(error))
+            await self._wait(bucket, error_text(error))
             return False
         return True
 
@@ -173,9 +173,9 @@ class MigrationWorker:
                 deadline=self._deadline(),
             )
         except HoldfastError as error:  # the next failure tries to record it again
-            self._log.warning("migration state write failed", reason=reason_of(error))
+            self._log.warning("migration state write failed", reason=error_text(error))
 
-    async def _take(self, job: Job, source: Source) -> KeyRange | None:
+    async def _take(self, job: Job, source: SourceBucket) -> KeyRange | None:
         """Claims an abandoned range, or else the next keys of the listing."""
         me, alive = self._cluster.me, {self._cluster.me, *self._cluster.membership.alive()}
         found: list[KeyRange] = []
@@ -212,7 +212,7 @@ class MigrationWorker:
             there = await self._job_store.change(job.bucket, take, deadline=self._deadline())
         return found[0] if found else None
 
-    async def _work(self, job: Job, source: Source, key_range: KeyRange) -> None:
+    async def _work(self, job: Job, source: SourceBucket, key_range: KeyRange) -> None:
         progress = self._progress.get(job.bucket)
         if progress is None or (progress.begun_s, progress.key_range) != (job.begun_s, key_range):
             progress = _Progress(job.begun_s, key_range, key_range.after)
@@ -238,7 +238,7 @@ class MigrationWorker:
         )
         del self._progress[job.bucket]
 
-    async def _process_range(self, job: Job, source: Source, progress: _Progress) -> None:
+    async def _process_range(self, job: Job, source: SourceBucket, progress: _Progress) -> None:
         check_at = self._clock.monotonic() + MIGRATION_POLL_INTERVAL_S
 
         async def one(diff: KeyDiff) -> None:
@@ -264,7 +264,7 @@ class MigrationWorker:
         if now is None or now.paused or now.ends or now.begun_s != job.begun_s:
             raise MigrationStopped()
 
-    async def _count_ahead(self, job: Job, source: Source) -> None:
+    async def _count_ahead(self, job: Job, source: SourceBucket) -> None:
         """Counts more of the source's versions for the time estimate. Only the node in charge does this."""
         if job.ahead.after is None or not self._cluster.is_leader():
             return

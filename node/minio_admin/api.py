@@ -28,12 +28,12 @@ from node.minio_admin import errors
 from node.minio_admin.body_encryption import BodyCipher, DecryptionFailed
 from node.minio_admin.dispatch import PREFIX
 from node.minio_admin.routes import ROUTES
-from node.minio_admin.types import Call, Refused, Route, Services, invalid_argument
+from node.minio_admin.types import MinioAdminRequest, Refused, Route, Services, invalid_argument
 from node.observe import audit
 from node.observe.log import get_logger
 from node.observe.log import request_id as request_ids
 from node.observe.metrics.requests import RequestMetrics
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 from node.s3.errors import ErrorResponse, retry_headers
 
 _POLICY = ADMIN["query"]
@@ -86,7 +86,9 @@ class MinioAdminApi:
             self._note(name, error, fault)
             headers += retry_headers(fault.retry_after_s)
             status, code = fault.status, fault.code
-            body = errors.document(fault, resource=unquote(scope["path"]), request_id=request_id)
+            body = errors.error_document(
+                fault, resource=unquote(scope["path"]), request_id=request_id
+            )
         if status != 204:
             headers.append((b"Content-Length", str(len(body)).encode()))
         kind = b"application/json" if body[:1] in (b"{", b"[") else b"application/octet-stream"
@@ -136,7 +138,7 @@ class MinioAdminApi:
                 raise invalid_argument(
                     "the body is not encrypted with the caller's secret key"
                 ) from None
-        call = Call(
+        call = MinioAdminRequest(
             query={
                 name: tuple(values)
                 for name, values in parse_qs(scope["query_string"].decode("latin-1")).items()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from node.identity import archive_import, minio_archive
-from node.minio_admin.types import Call
+from node.minio_admin.types import MinioAdminRequest
 
 _ADDED = {
     "iam:CreatePolicy": ("policies", "PolicyName"),
@@ -15,7 +15,7 @@ _ADDED = {
 }
 
 
-async def export(call: Call) -> bytes:
+async def export(call: MinioAdminRequest) -> bytes:
     """Exports identities with their secrets. The caller must be allowed to create access keys for every user."""
     allowed = await call.identities("iam:ListUsers")
     allowed.need("iam:ListGroups")
@@ -26,11 +26,11 @@ async def export(call: Call) -> bytes:
     return minio_archive.write(allowed.directory)
 
 
-async def import_archive(call: Call) -> None:
+async def import_archive(call: MinioAdminRequest) -> None:
     await _import(call)
 
 
-async def import_archive_v2(call: Call) -> Any:
+async def import_archive_v2(call: MinioAdminRequest) -> Any:
     found = await _import(call)
     added: dict[str, list[str]] = {}
     for step in found.steps:
@@ -41,7 +41,7 @@ async def import_archive_v2(call: Call) -> Any:
     return {"skipped": {}, "removed": {}, "added": added, "failed": {}}
 
 
-async def _import(call: Call) -> archive_import.ImportResult:
+async def _import(call: MinioAdminRequest) -> archive_import.ImportResult:
     """Imports all or nothing. The protocol has no dry run, so the error lists what cannot be imported."""
     allowed = await call.identities("iam:ListUsers")
     return await archive_import.import_archive(

@@ -17,7 +17,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
-from node.runtime.ports import Cpu, Rng
+from node.runtime.interfaces import Cpu, Rng
 
 _SALT, _NONCE, _TAG, _FRAGMENT = 32, 8, 16, 16 * 1024
 _HEAD = _SALT + 1 + _NONCE

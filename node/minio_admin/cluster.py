@@ -10,7 +10,7 @@ import msgspec
 from node.admin_api import models
 from node.buckets.quota import quota_of, set_quota
 from node.errors import Unavailable
-from node.minio_admin.types import Call, Refused, time
+from node.minio_admin.types import MinioAdminRequest, Refused, format_time
 from node.model.buckets import BucketInfo, BucketUsage, Quota
 
 _ONLINE = "online"
@@ -71,7 +71,7 @@ def _uptime_s(node: models.Node, now_s: float) -> int:
     return max(0, int(now_s - node.incarnation / 1000)) if is_running else 0
 
 
-async def _totals(call: Call, buckets: list[str]) -> dict[str, Any]:
+async def _totals(call: MinioAdminRequest, buckets: list[str]) -> dict[str, Any]:
     """Returns usage totals. A failure is reported inline, because node status matters most in an outage."""
     try:
         found = await call.services.store.usage(buckets, deadline=call.deadline) if buckets else {}
@@ -85,7 +85,7 @@ async def _totals(call: Call, buckets: list[str]) -> dict[str, Any]:
     }
 
 
-async def info(call: Call) -> Any:
+async def info(call: MinioAdminRequest) -> Any:
     call.check("admin:GetCluster")
     status = call.services.view.cluster()
     buckets = await call.services.store.list_buckets(deadline=call.deadline)
@@ -113,7 +113,7 @@ async def info(call: Call) -> Any:
     }
 
 
-async def storage(call: Call) -> Any:
+async def storage(call: MinioAdminRequest) -> Any:
     call.check("admin:GetCluster")
     status = call.services.view.cluster()
     drives = {node.name: _drives(status, node) for node in status.nodes}
@@ -135,7 +135,7 @@ async def storage(call: Call) -> Any:
     }
 
 
-async def usage(call: Call) -> Any:
+async def usage(call: MinioAdminRequest) -> Any:
     call.check("admin:ListBuckets")
     store, status = call.services.store, call.services.view.cluster()
     names = [bucket.name for bucket in await store.list_buckets(deadline=call.deadline)]
@@ -149,7 +149,7 @@ async def usage(call: Call) -> Any:
         return sum(map(count, found.values()))
 
     return {
-        "lastUpdate": time(call.services.clock.now()),
+        "lastUpdate": format_time(call.services.clock.now()),
         "objectsCount": every(lambda each: each.objects),
         "objectsTotalSize": every(lambda each: each.size_bytes),
         "bucketsCount": len(names),
@@ -168,7 +168,7 @@ async def usage(call: Call) -> Any:
     }
 
 
-async def healing(call: Call) -> Any:
+async def healing(call: MinioAdminRequest) -> Any:
     """Returns the status of background repair and the drives being rebuilt."""
     call.check("admin:GetRepair")
     status = call.services.view.cluster()
@@ -195,7 +195,7 @@ async def healing(call: Call) -> Any:
     }
 
 
-async def service(call: Call) -> Any:
+async def service(call: MinioAdminRequest) -> Any:
     """Starts a rolling restart. This node coordinates it and therefore restarts last."""
     action = call.get("action")
     if action != "restart":
@@ -220,7 +220,7 @@ def _quota_json(info: BucketInfo) -> dict[str, Any]:
     return {"quota": size, "size": size, "rate": 0, "requests": 0, "quotatype": kind}
 
 
-async def quota(call: Call) -> Any:
+async def quota(call: MinioAdminRequest) -> Any:
     call.check("admin:ListBuckets")
     bucket, buckets = call["bucket"], await call.services.store.list_buckets(deadline=call.deadline)
     found = next((each for each in buckets if each.name == bucket), None)
@@ -229,7 +229,7 @@ async def quota(call: Call) -> Any:
     return _quota_json(found)
 
 
-async def put_quota(call: Call) -> None:
+async def put_quota(call: MinioAdminRequest) -> None:
     call.check("admin:SetBucketQuota")
     wanted = call.read(_Quota)
     if wanted.rate or wanted.requests:

@@ -49,7 +49,7 @@ def translate(error: BaseException) -> ErrorResponse:
     return s3.translate(error)
 
 
-def document(fault: ErrorResponse, *, resource: str, request_id: str) -> bytes:
+def error_document(fault: ErrorResponse, *, resource: str, request_id: str) -> bytes:
     return msgspec.json.encode(
         {
             "Code": fault.code,

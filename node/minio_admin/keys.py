@@ -12,8 +12,14 @@ from iam import directory as ops
 from iam.errors import NoSuchAccessKey, NoSuchUser
 from iam.foreign_policies import inherits, is_empty, shown
 from iam.model import AccessKey, Directory, Holder, KeyStatus, PrincipalKind, User
-from node.minio_admin.policies import text_of, to_stored
-from node.minio_admin.types import AuthorizedDirectory, Call, Refused, invalid_argument, time
+from node.minio_admin.policies import to_minio_document, to_stored_document
+from node.minio_admin.types import (
+    AuthorizedDirectory,
+    MinioAdminRequest,
+    Refused,
+    format_time,
+    invalid_argument,
+)
 
 _STATUS = {"on": KeyStatus.ACTIVE, "off": KeyStatus.INACTIVE}
 
@@ -41,7 +47,7 @@ class _UpdateKeyRequest(msgspec.Struct, rename="camel"):
 def _policy(raw: msgspec.Raw) -> str:
     """Returns "" for a key without a policy: Terraform's provider sends one without statements then."""
     source = bytes(raw)
-    return "" if not source or inherits(msgspec.json.decode(source)) else to_stored(source)
+    return "" if not source or inherits(msgspec.json.decode(source)) else to_stored_document(source)
 
 
 def _seconds(when: datetime | None) -> float:
@@ -49,7 +55,7 @@ def _seconds(when: datetime | None) -> float:
     return 0.0 if when is None else max(0.0, when.replace(tzinfo=when.tzinfo or UTC).timestamp())
 
 
-def _calling_user(call: Call) -> str:
+def _calling_user(call: MinioAdminRequest) -> str:
     if call.caller.principal.kind is not PrincipalKind.USER:
         raise Refused(
             "NotImplemented",
@@ -59,7 +65,7 @@ def _calling_user(call: Call) -> str:
 
 
 # ---- changes ----------------------------------------------------------------------------------------
-async def add(call: Call) -> Any:
+async def add(call: MinioAdminRequest) -> Any:
     wanted = call.read(_AddKeyRequest)
     owner = wanted.target_user or _calling_user(call)
     allowed = await call.identities("iam:CreateAccessKey", UserName=owner)
@@ -75,12 +81,12 @@ async def add(call: Call) -> Any:
         "credentials": {
             "accessKey": key.id,
             "secretKey": key.secret,
-            "expiration": time(key.expires_s),
+            "expiration": format_time(key.expires_s),
         }
     }
 
 
-async def update(call: Call) -> None:
+async def update(call: MinioAdminRequest) -> None:
     wanted = call.read(_UpdateKeyRequest)
     if wanted.new_status and wanted.new_status not in _STATUS:
         raise invalid_argument("the status must be on or off")
@@ -110,7 +116,7 @@ async def update(call: Call) -> None:
     await allowed.change(modify)
 
 
-async def remove(call: Call) -> None:
+async def remove(call: MinioAdminRequest) -> None:
     allowed, _, key = await _authorized_key(call, "iam:DeleteAccessKey")
     await allowed.change(lambda directory: ops.remove_access_key(directory, key.id))
 
@@ -123,7 +129,9 @@ def _key_of(directory: Directory, identifier: str) -> tuple[User, AccessKey]:
     return found
 
 
-async def _authorized_key(call: Call, action: str) -> tuple[AuthorizedDirectory, User, AccessKey]:
+async def _authorized_key(
+    call: MinioAdminRequest, action: str
+) -> tuple[AuthorizedDirectory, User, AccessKey]:
     """Authorizes `action` on the key's user and returns the key. A denial does not reveal who owns it."""
     identifier, given = call["accessKey"], {"UserName": ""}
 
@@ -145,7 +153,7 @@ def _shown(owner: User, key: AccessKey) -> dict[str, Any]:
         "accessKey": key.id,
         "name": key.title,
         "description": key.description,
-        "expiration": time(key.expires_s),
+        "expiration": format_time(key.expires_s),
     }
 
 
@@ -153,7 +161,7 @@ def _listed(user: User) -> list[dict[str, Any]]:
     return [_shown(user, key) for key in user.access_keys if key.id != user.name]
 
 
-async def list_keys(call: Call) -> Any:
+async def list_keys(call: MinioAdminRequest) -> Any:
     """Lists the access keys of one user."""
     name = call.get("user") or _calling_user(call)
     allowed = await call.identities("iam:ListAccessKeys", UserName=name)
@@ -163,7 +171,7 @@ async def list_keys(call: Call) -> Any:
     return {"accounts": _listed(user)}
 
 
-async def list_keys_bulk(call: Call) -> Any:
+async def list_keys_bulk(call: MinioAdminRequest) -> Any:
     """Lists the access keys of several users. Temporary credentials are not stored, so they are never listed."""
     all_users = call.get("all") == "true"
     wanted = call.query.get("users", ())
@@ -183,7 +191,7 @@ async def list_keys_bulk(call: Call) -> Any:
     return found
 
 
-async def get_key(call: Call) -> Any:
+async def get_key(call: MinioAdminRequest) -> Any:
     allowed, owner, key = await _authorized_key(call, "iam:ListAccessKeys")
     policy = key.policy and shown(key.policy)
     if not policy and allowed.may("iam:ListAttachedUserPolicies", UserName=owner.name):
@@ -191,7 +199,7 @@ async def get_key(call: Call) -> Any:
     return {
         **_shown(owner, key),
         # In a list, clients read 1970 as "never". Here they would show it as a date.
-        "expiration": time(key.expires_s) if key.expires_s else None,
+        "expiration": format_time(key.expires_s) if key.expires_s else None,
         "AccessKey": key.id,
         "policy": policy,
         "userType": "Service Account",
@@ -205,7 +213,7 @@ def _implied(allowed: AuthorizedDirectory, owner: User) -> str:
     holders: tuple[Holder, ...] = (owner, *directory.groups_of.get(owner.name, ()))
     texts = [each.document for holder in holders for each in holder.inline]
     for name in dict.fromkeys(name for holder in holders for name in holder.policies):
-        texts.append(text_of(directory.policy_index[name]))
+        texts.append(to_minio_document(directory.policy_index[name]))
     statements: list[Any] = []
     for text in texts:
         listed = json.loads(text)["Statement"]

@@ -12,7 +12,7 @@ from iam.errors import MalformedPolicy, NoSuchPolicy, PolicyExists
 from iam.foreign_policies import built_in_shown, shown, translated_text
 from iam.model import Directory, Holder, Policy
 from node.minio_admin import policy_names
-from node.minio_admin.types import Call, Refused, invalid_argument, time
+from node.minio_admin.types import MinioAdminRequest, Refused, format_time, invalid_argument
 
 
 class _Association(msgspec.Struct):
@@ -21,7 +21,7 @@ class _Association(msgspec.Struct):
     group: str = ""
 
 
-def to_stored(source: bytes) -> str:
+def to_stored_document(source: bytes) -> str:
     """Returns the stored form of a policy. Raises MalformedPolicy, also if a part of it would have no effect."""
     try:
         text, lost = translated_text(source.decode("utf-8-sig"))
@@ -32,22 +32,22 @@ def to_stored(source: bytes) -> str:
     return text
 
 
-def text_of(policy: Policy) -> str:
+def to_minio_document(policy: Policy) -> str:
     """Returns the policy's document in MinIO's dialect."""
     return built_in_shown(policy.document) if policy.built_in else shown(policy.document)
 
 
 # ---- documents --------------------------------------------------------------------------------------
-async def list_policies(call: Call) -> Any:
+async def list_policies(call: MinioAdminRequest) -> Any:
     allowed = await call.identities("iam:ListPolicies")
     return {
-        policy_names.to_minio(name): msgspec.Raw(text_of(policy).encode())
+        policy_names.to_minio(name): msgspec.Raw(to_minio_document(policy).encode())
         for name, policy in allowed.directory.policy_index.items()
         if allowed.may("iam:GetPolicyVersion", PolicyName=name)
     }
 
 
-async def get_policy(call: Call) -> Any:
+async def get_policy(call: MinioAdminRequest) -> Any:
     name = call["name"]
     allowed = await call.identities(
         "iam:GetPolicyVersion", PolicyName=policy_names.from_minio(name)
@@ -55,16 +55,16 @@ async def get_policy(call: Call) -> Any:
     found = allowed.directory.policy_index.get(policy_names.from_minio(name))
     if found is None:
         raise NoSuchPolicy(name)
-    document = msgspec.Raw(text_of(found).encode())
+    document = msgspec.Raw(to_minio_document(found).encode())
     if call.get("v") != "2":
         return document
     dates = {"CreateDate": found.created_s, "UpdateDate": found.changed_s or found.created_s}
-    known = {member: time(seconds) for member, seconds in dates.items() if seconds}
+    known = {member: format_time(seconds) for member, seconds in dates.items() if seconds}
     return {"PolicyName": name, "Policy": document, **known}
 
 
-async def put(call: Call) -> None:
-    name, text = policy_names.from_minio(call["name"]), to_stored(call.body)
+async def put(call: MinioAdminRequest) -> None:
+    name, text = policy_names.from_minio(call["name"]), to_stored_document(call.body)
 
     def action(current: Directory) -> str:
         return "iam:CreatePolicyVersion" if name in current.policy_index else "iam:CreatePolicy"
@@ -86,35 +86,35 @@ async def put(call: Call) -> None:
     await allowed.change(store)
 
 
-async def remove(call: Call) -> None:
+async def remove(call: MinioAdminRequest) -> None:
     name = policy_names.from_minio(call["name"])
     allowed = await call.identities("iam:DeletePolicy", PolicyName=name)
     await allowed.change(lambda directory: ops.remove_policy(directory, name))
 
 
 # ---- attachments ---------------------------------------------------------------------------------
-async def replace(call: Call) -> None:
+async def replace(call: MinioAdminRequest) -> None:
     """Replaces all policies attached to a user or group."""
     kind = "Group" if call.get("isGroup") == "true" else "User"
     await _associate(
-        call, kind, call["userOrGroup"], policy_names.split(call.get("policyName")), None
+        call, kind, call["userOrGroup"], policy_names.split_names(call.get("policyName")), None
     )
 
 
-async def attach(call: Call) -> Any:
+async def attach(call: MinioAdminRequest) -> Any:
     return await _change(call, attaches=True)
 
 
-async def detach(call: Call) -> Any:
+async def detach(call: MinioAdminRequest) -> Any:
     return await _change(call, attaches=False)
 
 
-async def _change(call: Call, *, attaches: bool) -> Any:
+async def _change(call: MinioAdminRequest, *, attaches: bool) -> Any:
     wanted = call.read(_Association)
     if bool(wanted.user) == bool(wanted.group):
         raise invalid_argument("specify either a user or a group")
     kind = "User" if wanted.user else "Group"
-    policies = policy_names.split(",".join(wanted.policies))
+    policies = policy_names.split_names(",".join(wanted.policies))
     changed = await _associate(call, kind, wanted.user or wanted.group, policies, attaches)
     if not changed:
         raise Refused(
@@ -123,11 +123,14 @@ async def _change(call: Call, *, attaches: bool) -> Any:
         )
     member = "policiesAttached" if attaches else "policiesDetached"
     now_s = call.services.clock.now()
-    return {member: [policy_names.to_minio(name) for name in changed], "updatedAt": time(now_s)}
+    return {
+        member: [policy_names.to_minio(name) for name in changed],
+        "updatedAt": format_time(now_s),
+    }
 
 
 async def _associate(
-    call: Call, kind: str, name: str, policies: tuple[str, ...], attaches: bool | None
+    call: MinioAdminRequest, kind: str, name: str, policies: tuple[str, ...], attaches: bool | None
 ) -> tuple[str, ...]:
     """Attaches or detaches policies and returns those that changed. If `attaches` is None, replaces all of them."""
     given, holder = {f"{kind}Name": name}, {kind.lower(): name}
@@ -159,7 +162,7 @@ async def _associate(
     return new + old
 
 
-async def entities(call: Call) -> Any:
+async def entities(call: MinioAdminRequest) -> Any:
     """Lists the policy attachments of the given users, groups and policies, or all attachments."""
     allowed = await call.identities("iam:ListPolicies")
     directory = allowed.directory
@@ -185,7 +188,7 @@ async def entities(call: Call) -> Any:
     }
     found = {policy_names.to_minio(name) for name in directory.policy_index}
     return {
-        "timestamp": time(call.services.clock.now()),
+        "timestamp": format_time(call.services.clock.now()),
         "userMappings": [
             {"user": each.name, "policies": of(each), "memberOfMappings": groups_of[each.name]}
             for each in sees_users

@@ -17,12 +17,12 @@ def to_minio(name: str) -> str:
     return _MINIO_NAMES.get(name, name)
 
 
-def joined(policies: Iterable[str]) -> str:
+def join_names(policies: Iterable[str]) -> str:
     """Returns MinIO's names for the policies as a comma-separated list."""
     return ",".join(map(to_minio, policies))
 
 
-def split(text: str) -> tuple[str, ...]:
+def split_names(text: str) -> tuple[str, ...]:
     return tuple(
         dict.fromkeys(from_minio(name.strip()) for name in text.split(",") if name.strip())
     )

@@ -11,10 +11,10 @@ from contextlib import suppress
 from typing import Any
 
 from node import limits
+from node.admin_api.interfaces import ClusterView
 from node.admin_api.models import NodeReadiness
-from node.admin_api.ports import ClusterView
 from node.errors import CodedError, HoldfastError
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 _REQUEST_TIMEOUT_S = 5.0
 

@@ -11,14 +11,14 @@ import msgspec
 
 from iam.errors import AuthError
 from iam.model import AccessKey, Directory
-from node.admin_api.ports import BucketAdmin, ClusterView
+from node.admin_api.interfaces import BucketAdmin, ClusterView
 from node.errors import CodedError
 from node.http.asgi import Scope
 from node.iam_api import local_client
 from node.iam_api.local_client import LocalIamClient
 from node.identity.callers import Caller
 from node.minio_admin.rolling_restart import RollingRestart
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 T = TypeVar("T")
 
@@ -69,7 +69,7 @@ class AuthorizedDirectory:
 
 
 @dataclass(slots=True, kw_only=True)
-class Call:
+class MinioAdminRequest:
     """An authenticated request. `body` is already decrypted."""
 
     query: Mapping[str, tuple[str, ...]]
@@ -115,11 +115,11 @@ class Call:
             raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
 
 
-def time(seconds: float) -> str:
+def format_time(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-Handler = Callable[[Call], Awaitable[Any]]
+Handler = Callable[[MinioAdminRequest], Awaitable[Any]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

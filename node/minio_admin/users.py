@@ -11,7 +11,13 @@ from iam import policies
 from iam.errors import NoSuchGroup, NoSuchUser
 from iam.model import Directory, User
 from node.minio_admin import policy_names
-from node.minio_admin.types import AuthorizedDirectory, Call, Refused, invalid_argument, time
+from node.minio_admin.types import (
+    AuthorizedDirectory,
+    MinioAdminRequest,
+    Refused,
+    format_time,
+    invalid_argument,
+)
 
 _ENABLED = {"": True, "enabled": True, "disabled": False}
 
@@ -39,19 +45,19 @@ def _shown(allowed: AuthorizedDirectory, user: User) -> dict[str, Any]:
     directory = allowed.directory
     sees = allowed.may("iam:ListAttachedUserPolicies", UserName=user.name)
     return {
-        "policyName": policy_names.joined(user.policies) if sees else "",
+        "policyName": policy_names.join_names(user.policies) if sees else "",
         "status": "enabled" if user.enabled else "disabled",
         "memberOf": [group.name for group in directory.groups_of.get(user.name, ())],
-        "updatedAt": time(user.created_s),
+        "updatedAt": format_time(user.created_s),
     }
 
 
-async def list_users(call: Call) -> Any:
+async def list_users(call: MinioAdminRequest) -> Any:
     allowed = await call.identities("iam:ListUsers")
     return {user.name: _shown(allowed, user) for user in allowed.directory.users}
 
 
-async def get_user(call: Call) -> Any:
+async def get_user(call: MinioAdminRequest) -> Any:
     name = call["accessKey"]
     allowed = await call.identities("iam:GetUser", UserName=name)
     user = allowed.directory.user_index.get(name)
@@ -60,7 +66,7 @@ async def get_user(call: Call) -> Any:
     return _shown(allowed, user)
 
 
-async def put(call: Call) -> None:
+async def put(call: MinioAdminRequest) -> None:
     """Creates a user, or updates an existing user's secret, status or policies."""
     name, wanted = call["accessKey"], call.read(_NewUser)
     enabled = _enabled(wanted.status)
@@ -76,7 +82,7 @@ async def put(call: Call) -> None:
         allowed.need("iam:CreateAccessKey", UserName=name)
         if before is not None:
             allowed.need("iam:DeleteAccessKey", UserName=name)
-    attached = policy_names.split(wanted.policy)
+    attached = policy_names.split_names(wanted.policy)
     for policy in attached:
         allowed.need("iam:AttachUserPolicy", UserName=name, PolicyName=policy)
 
@@ -99,26 +105,26 @@ async def put(call: Call) -> None:
     await allowed.change(modify)
 
 
-async def remove(call: Call) -> None:
+async def remove(call: MinioAdminRequest) -> None:
     """Deletes a user and all their access keys."""
     name = call["accessKey"]
     allowed = await call.identities("iam:DeleteUser", UserName=name)
     await allowed.change(lambda directory: ops.remove_user(directory, name))
 
 
-async def set_status(call: Call) -> None:
+async def set_status(call: MinioAdminRequest) -> None:
     name, enabled = call["accessKey"], _enabled(call["status"])
     allowed = await call.identities("iam:SetUserEnabled", UserName=name)
     await allowed.change(lambda directory: ops.set_user_enabled(directory, name, enabled))
 
 
 # ---- groups -----------------------------------------------------------------------------------------
-async def groups(call: Call) -> Any:
+async def groups(call: MinioAdminRequest) -> Any:
     allowed = await call.identities("iam:ListGroups")
     return [group.name for group in allowed.directory.groups]
 
 
-async def group(call: Call) -> Any:
+async def group(call: MinioAdminRequest) -> Any:
     name = call["group"]
     allowed = await call.identities("iam:GetGroup", GroupName=name)
     found = allowed.directory.group_index.get(name)
@@ -129,12 +135,12 @@ async def group(call: Call) -> Any:
         "name": name,
         "status": "enabled",
         "members": found.members,
-        "policy": policy_names.joined(found.policies) if sees else "",
-        "updatedAt": time(found.created_s),
+        "policy": policy_names.join_names(found.policies) if sees else "",
+        "updatedAt": format_time(found.created_s),
     }
 
 
-async def change_members(call: Call) -> None:
+async def change_members(call: MinioAdminRequest) -> None:
     """Adds members, creating the group if necessary, or removes them. Removing no members deletes the group."""
     wanted = call.read(_Members)
     name, members = wanted.group, wanted.members or []
@@ -159,7 +165,7 @@ async def change_members(call: Call) -> None:
     await allowed.change(add)
 
 
-async def _remove_members(call: Call, name: str, members: list[str]) -> None:
+async def _remove_members(call: MinioAdminRequest, name: str, members: list[str]) -> None:
     action = "iam:RemoveUserFromGroup" if members else "iam:DeleteGroup"
     allowed = await call.identities(action, GroupName=name)
 
@@ -173,7 +179,7 @@ async def _remove_members(call: Call, name: str, members: list[str]) -> None:
     await allowed.change(take_out)
 
 
-async def set_group_status(call: Call) -> None:
+async def set_group_status(call: MinioAdminRequest) -> None:
     """Accepts "enabled" for an existing group. Groups cannot be disabled."""
     name, enabled = call["group"], _enabled(call["status"])
     allowed = await call.identities("iam:GetGroup", GroupName=name)

@@ -8,7 +8,7 @@ import zlib
 from collections.abc import Mapping
 
 from node import limits
-from node.config.text_files import encoding_of
+from node.config.text_files import encoding_from_bom
 from node.errors import ClientError
 
 # Files that operating systems add when a user unpacks and repacks an archive.
@@ -63,6 +63,6 @@ def pack(files: Mapping[str, str]) -> bytes:
 def _text(name: str, data: bytes) -> str:
     """Decodes a file. An editor may have saved it with a byte order mark or as UTF-16."""
     try:
-        return data.decode(encoding_of(data) or "utf-8")
+        return data.decode(encoding_from_bom(data) or "utf-8")
     except UnicodeDecodeError:
         raise InvalidArchive(f"{name} in the archive is not UTF-8") from None

@@ -82,7 +82,7 @@ def new_digest(algorithm: str) -> Digest:
     return ALGORITHMS[algorithm].new()
 
 
-def text_of(digest: Digest) -> str:
+def base64_digest(digest: Digest) -> str:
     """Returns the digest in base64, as S3 reports it."""
     return base64.b64encode(digest.digest()).decode()
 
@@ -97,7 +97,7 @@ def check_algorithm(expected: str, actual: str) -> None:
         )
 
 
-def chosen(checksums: Mapping[str, str]) -> dict[str, str]:
+def client_checksum(checksums: Mapping[str, str]) -> dict[str, str]:
     """Returns the checksum that the client chose for a part, which precedes any that the server added."""
     return dict(list(checksums.items())[:1])
 
@@ -122,7 +122,7 @@ def check_completion(
         if algorithm in names:
             continue
         for name in names:
-            raise unknown_checksum(name, number)
+            raise missing_part_checksum_error(name, number)
         raise CodedError(
             "InvalidRequest",
             f"The upload was created using a {algorithm.lower()} checksum. The complete request must include the "
@@ -130,7 +130,7 @@ def check_completion(
         )
 
 
-def unknown_checksum(algorithm: str, number: int) -> CodedError:
+def missing_part_checksum_error(algorithm: str, number: int) -> CodedError:
     """Returns the error for a part that was not uploaded with the checksum that the client names."""
     return CodedError(
         "BadDigest",
@@ -168,7 +168,7 @@ def _value(algorithm: str, kind: str, parts: Sequence[Part]) -> str:
     if kind == COMPOSITE or joined is None:  # a checksum of the parts' checksums
         whole = new_digest(algorithm)
         whole.update(memoryview(b"".join(digests)))
-        return f"{text_of(whole)}-{len(parts)}"
+        return f"{base64_digest(whole)}-{len(parts)}"
     total = int.from_bytes(digests[0], "big")
     for digest, part in zip(digests[1:], parts[1:], strict=True):
         total = joined(total, int.from_bytes(digest, "big"), part.size)

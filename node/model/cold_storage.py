@@ -62,7 +62,7 @@ def headers_without_storage_state(record: Record) -> dict[str, str]:
     return {n: v for n, v in record.headers.items() if n not in (CLASS_HEADER, RESTORE_HEADER)}
 
 
-def transitioned(record: Record, name: str, location: ColdLocation) -> Record:
+def with_cold_location(record: Record, name: str, location: ColdLocation) -> Record:
     """Returns the record after its transition to `location`, in the storage class `name`."""
     system = {**record.system, _LOCATION: base64.b64encode(_encode(location)).decode()}
     headers = {**headers_without_storage_state(record), CLASS_HEADER: name}

@@ -75,7 +75,7 @@ def check_write(record: Record | None, conditions: Conditions) -> None:
             raise PreconditionFailed()
 
 
-def check_source(record: Record, conditions: Conditions) -> None:
+def check_copy_source(record: Record, conditions: Conditions) -> None:
     """Evaluates x-amz-copy-source-if-*, for which every failure is a 412."""
     try:
         check_read(record, conditions)

@@ -20,7 +20,7 @@ class Grant:
 
 
 @lru_cache(maxsize=4096)
-def grants_of(text: str, owner_id: str) -> tuple[Grant, ...]:
+def parse_grants(text: str, owner_id: str) -> tuple[Grant, ...]:
     """Parses a stored ACL."""
     if not text:
         return (Grant("FULL_CONTROL", owner_id),)
@@ -29,7 +29,7 @@ def grants_of(text: str, owner_id: str) -> tuple[Grant, ...]:
     return tuple(Grant(*line.split(" ", 1)) for line in text.split("\n"))
 
 
-def text_of(grants: Iterable[Grant], owner_id: str) -> str:
+def serialize_grants(grants: Iterable[Grant], owner_id: str) -> str:
     """Serializes an ACL for storage."""
     listed = tuple(grants)
     if listed == (Grant("FULL_CONTROL", owner_id),):

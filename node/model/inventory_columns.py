@@ -17,7 +17,7 @@ import msgspec
 from iam.model import canonical_id
 from node.model.cold_storage import storage_class
 from node.model.encryption import METHOD, Method
-from node.model.grants import ACL, grants_of
+from node.model.grants import ACL, parse_grants
 from node.model.lifecycle_rules import Rule, expiry
 from node.model.listings import ListedVersion
 from node.model.protection import UNPROTECTED, Protection
@@ -72,7 +72,7 @@ def _acl(entry: InventoryEntry) -> str:
         {"uri": grant.grantee, "permission": grant.permission, "type": "Group"}
         if "/" in grant.grantee
         else {"canonicalId": grant.grantee, "type": "CanonicalUser", "permission": grant.permission}
-        for grant in grants_of(entry.record.system.get(ACL, ""), owner_id)
+        for grant in parse_grants(entry.record.system.get(ACL, ""), owner_id)
     ]
     document = {"version": "2022-11-10", "status": "AVAILABLE", "grants": grants}
     return base64.b64encode(msgspec.json.encode(document)).decode()

@@ -49,7 +49,7 @@ class Inventory:
         return now > last
 
 
-def documents_of(settings: Mapping[str, str]) -> dict[str, str]:
+def stored_configurations(settings: Mapping[str, str]) -> dict[str, str]:
     """Returns the XML of a bucket's configurations, keyed and sorted by id."""
     text = settings.get(INVENTORY)
     return msgspec.json.decode(text, type=dict[str, str]) if text else {}

@@ -21,7 +21,7 @@ from defusedxml.ElementTree import fromstring
 from node.errors import CodedError
 from node.model.config_xml import child_text, invalid, malformed
 from node.model.encryption import METHOD, Method
-from node.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, time_of
+from node.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, timestamp_us
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 
@@ -222,7 +222,7 @@ def destinations(settings: Mapping[str, str], key: str, record: Record) -> list[
     return [destination for destination, wanted in found.items() if wanted]
 
 
-def states(record: Record) -> dict[str, State]:
+def destination_states(record: Record) -> dict[str, State]:
     """Returns the state by destination, or {} for a replica or a version that was never marked."""
     text = record.system.get(REPLICATION, "")
     if not text or text == State.REPLICA:
@@ -233,7 +233,7 @@ def states(record: Record) -> dict[str, State]:
 
 def status(record: Record) -> str:
     """Returns the value of x-amz-replication-status, or ""."""
-    found = states(record).values()
+    found = destination_states(record).values()
     for state in (State.FAILED, State.PENDING, State.COMPLETED):
         if state in found:
             return state
@@ -242,7 +242,9 @@ def status(record: Record) -> str:
 
 def with_states(record: Record, changes: Mapping[str, State]) -> Record:
     """Returns the record with updated states for some destinations."""
-    text = " ".join(f"{name}={state}" for name, state in (states(record) | dict(changes)).items())
+    text = " ".join(
+        f"{name}={state}" for name, state in (destination_states(record) | dict(changes)).items()
+    )
     return records.replace(record, system={**record.system, REPLICATION: text})
 
 
@@ -292,7 +294,7 @@ class Replica:
 
     def check(self, now_s: float) -> None:
         """Raises InvalidArgument for a timestamp in the future, which later versions could never supersede."""
-        latest_s = max(time_of(self.version_id) / 1e6, self.mtime_ns / 1e9)
+        latest_s = max(timestamp_us(self.version_id) / 1e6, self.mtime_ns / 1e9)
         if latest_s > now_s + MAX_REPLICA_CLOCK_SKEW_S:
             raise invalid(
                 "The version's timestamp is in the future. Check that the clocks of both "

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from node.model.grants import ACL
 from node.model.objects import Subresource
-from node.model.replication import REPLICATION, State, states, stored_rules, with_states
+from node.model.replication import REPLICATION, State, destination_states, stored_rules, with_states
 from node.protocol import record as records
 from node.protocol.record import Record
 
@@ -30,7 +30,7 @@ class PendingChanges:
         return f"{self.count} {','.join(sorted(self.aspects))} {','.join(sorted(self.behind))}"
 
 
-def changes_of(record: Record) -> PendingChanges:
+def pending_changes(record: Record) -> PendingChanges:
     text = record.system.get(_CHANGES)
     if not text:
         return PendingChanges()
@@ -52,13 +52,13 @@ def mark_changed(
     """Returns the record to commit for a client's change: pending at each active destination that has it."""
     if not aspects or REPLICATION not in settings:
         return record
-    there = states(record)
+    there = destination_states(record)
     sent_to = {rule.destination for rule in stored_rules(settings[REPLICATION])}
     behind = {name for name in sent_to if there.get(name) is State.COMPLETED}
     waits = State.PENDING in there.values()
     if not (behind or waits):
         return record
-    known = changes_of(record)
+    known = pending_changes(record)
     now = PendingChanges(
         known.count + 1,
         frozenset(aspects) | (known.aspects if waits else frozenset()),
@@ -67,30 +67,32 @@ def mark_changed(
     return with_states(_with_changes(record, now), dict.fromkeys(behind, State.PENDING))
 
 
-def mark_behind(record: Record, destination: str, aspects: Collection[str]) -> Record:
+def mark_metadata_pending(record: Record, destination: str, aspects: Collection[str]) -> Record:
     """Records that the destination has the version's data but not these subresources."""
-    known = changes_of(record)
+    known = pending_changes(record)
     there = known.behind | {destination}
     return _with_changes(record, PendingChanges(known.count, known.aspects | set(aspects), there))
 
 
 def mark_delivered(record: Record, destination: str, count: int) -> Record:
     """Records that the destination has the version with its first `count` changes."""
-    known = changes_of(record)
+    known = pending_changes(record)
     if known.count == count:
         if destination in known.behind:
             behind = known.behind - {destination}
             record = _with_changes(record, PendingChanges(count, known.aspects, behind))
         return with_states(record, {destination: State.COMPLETED})
-    return mark_behind(record, destination, ())
+    return mark_metadata_pending(record, destination, ())
 
 
 def is_unreplicated(record: Record, settings: Mapping[str, str]) -> bool:
     """Returns whether a destination of the bucket's enabled rules should have the version, and lacks its data."""
     if REPLICATION not in settings:
         return False
-    lacks = {name for name, state in states(record).items() if state is not State.COMPLETED}
-    lacks -= changes_of(record).behind
+    lacks = {
+        name for name, state in destination_states(record).items() if state is not State.COMPLETED
+    }
+    lacks -= pending_changes(record).behind
     return any(rule.destination in lacks for rule in stored_rules(settings[REPLICATION]))
 
 

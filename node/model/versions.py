@@ -11,7 +11,7 @@ from node.protocol import record as records
 from node.protocol.record import Kind, Record
 
 
-def time_of(sort_key: str) -> int:
+def timestamp_us(sort_key: str) -> int:
     """Returns the logical timestamp, in microseconds, that a version id or sort key begins with."""
     return (1 << 64) - 1 - int(sort_key[:16], 16)
 
@@ -49,13 +49,13 @@ def client_visible_id(record: Record) -> str:
     return record.version_id or NULL
 
 
-def is_own_id(version_id: str) -> bool:
+def is_native_id(version_id: str) -> bool:
     return _OWN_ID.fullmatch(version_id) is not None
 
 
 def is_source_id(version_id: str) -> bool:
     """Returns whether the text can be an id that another server gave a version."""
-    return not is_own_id(version_id) and _SOURCE_ID.fullmatch(version_id) is not None
+    return not is_native_id(version_id) and _SOURCE_ID.fullmatch(version_id) is not None
 
 
 def source_id_suffix(source_id: str) -> str:
@@ -93,7 +93,7 @@ def next_id(epoch: bytes, mtime_ns: int, there: Record | None) -> str:
     """Returns a version id of 48 hex digits, made unique by the epoch. Later versions sort first."""
     moment = mtime_ns // 1000
     if there is not None:
-        moment = max(moment, time_of(sort_key_of(there)) + 1)
+        moment = max(moment, timestamp_us(sort_key_of(there)) + 1)
     return f"{LAST - moment:016x}{epoch[8:].hex()}"
 
 
@@ -107,4 +107,4 @@ def sort_key_of(record: Record) -> str:
 
 def oldest_first_key(record: Record) -> str:
     """Returns a string that sorts the versions of a key oldest first."""
-    return f"{time_of(sort_key_of(record)):016x}{sort_key_of(record)[16:]}"
+    return f"{timestamp_us(sort_key_of(record)):016x}{sort_key_of(record)[16:]}"

@@ -43,7 +43,7 @@ from node.observe.log import Log
 from node.protocol.record import Kind, Record
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
 from node.remote_s3.client import AmbiguousRefusal, Endpoints
-from node.runtime.ports import Rng
+from node.runtime.interfaces import Rng
 
 MAX_COLD_BYTES = 5 * GIB  # the limit of a single PUT; larger objects stay local
 COLD_DEADLINE_S = 30.0  # per document or record
@@ -175,7 +175,7 @@ class ColdStorage:
         def leave(now: Record) -> Record:
             if _data_of(now) != _data_of(record) or self._clock.now() > begun_s + COLD_GRACE_S / 2:
                 raise PreconditionFailed()  # overwritten, or too close to being swept
-            return cold_storage.transitioned(now, storage_class, location)
+            return cold_storage.with_cold_location(now, storage_class, location)
 
         await self._objects.cold.rewrite_record(
             bucket, key, version, leave, deadline=self._deadline()

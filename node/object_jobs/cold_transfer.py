@@ -19,7 +19,7 @@ from node.model.cold_storage import ColdLocation
 from node.model.objects import ObjectReader
 from node.objects.cold_reader import ColdObjectReader
 from node.protocol.record import Record
-from node.remote_s3.client import Endpoints, RemoteBucket, refusal
+from node.remote_s3.client import Endpoints, RemoteBucket, response_error
 
 _PLAIN = {"accept-encoding": "identity"}
 _RESPONSE_BYTES = COLD_BLOCK_BYTES + MIB
@@ -31,8 +31,8 @@ class ColdObjectMissing(TargetFailed):
     """The target has no such object. Clients never get a 404 for this, because the object exists in this cluster."""
 
 
-class ColdReads:
-    """Implements `ColdData`: reads a byte range of a cold object from its target."""
+class ColdRangeReader:
+    """Implements `ColdDataSource`: reads a byte range of a cold object from its target."""
 
     def __init__(self, endpoints: Endpoints) -> None:
         self._endpoints = endpoints
@@ -46,7 +46,7 @@ class ColdReads:
             return answer.body
         if answer.status == 416:
             return b""  # the object has become shorter, which the checksum shows
-        error = refusal(answer)
+        error = response_error(answer)
         is_missing = isinstance(error, CodedError) and error.code == "NoSuchKey"
         raise (ColdObjectMissing if is_missing else TargetFailed)(
             f"{location.target} {error} for the data of an object"
@@ -90,7 +90,7 @@ class ColdTransfer:
 
     def __init__(self, endpoints: Endpoints) -> None:
         self._endpoints = endpoints
-        self._read = ColdReads(endpoints)
+        self._read = ColdRangeReader(endpoints)
 
     def bucket(self, target: str) -> RemoteBucket:
         name, _, bucket = target.partition("/")

@@ -104,7 +104,7 @@ class _DeliveryState:
     workers: set[asyncio.Future[None]] = field(default_factory=set)
 
 
-class Delivery:
+class DeliveryJob:
     """The delivery job for one kind of outbox: notifications or replication."""
 
     def __init__(

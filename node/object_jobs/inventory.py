@@ -25,7 +25,7 @@ import msgspec
 from node.buckets.listing import Lister, decode_entry_record
 from node.buckets.system_documents import DocumentConflict, Documents
 from node.buckets.throttle import Throttle
-from node.buckets.version_listing import listed
+from node.buckets.version_listing import to_listed_version
 from node.errors import ClientError, HoldfastError
 from node.limits import (
     INVENTORY_FILE_BYTES,
@@ -36,7 +36,7 @@ from node.limits import (
 from node.model.buckets import BucketInfo
 from node.model.inventory_columns import EXPIRATION, OBJECT_LOCK_FIELDS, InventoryEntry, row
 from node.model.inventory_manifest import DataFile, data_key, manifests
-from node.model.inventory_rules import Inventory, documents_of, inventory_of
+from node.model.inventory_rules import Inventory, inventory_of, stored_configurations
 from node.model.lifecycle_rules import LIFECYCLE, stored_rules
 from node.model.listings import ListedVersion
 from node.model.notifications import RequestOrigin
@@ -49,7 +49,7 @@ from node.observe.log import Log
 from node.observe.metrics.buckets import BucketMetrics
 from node.protocol.record import Record
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
-from node.runtime.ports import Cpu, Rng
+from node.runtime.interfaces import Cpu, Rng
 
 INVENTORY_RETRY_S = 3600.0  # after a destination rejected a report
 INVENTORY_DEADLINE_S = 30.0  # per page or file
@@ -89,7 +89,7 @@ class _Task:
         return f"{_PREFIX}{self.info.name}/{self.inventory.inventory_id}"
 
 
-class _File:
+class _DataFileWriter:
     """A data file whose rows are compressed as they are added."""
 
     def __init__(self) -> None:
@@ -313,9 +313,11 @@ class InventoryJob:
                     bucket, key, version=public_id(there), deadline=self._deadline()
                 )
 
-    async def _build_file(self, task: _Task, report: Report, until: float) -> tuple[_File, Report]:
+    async def _build_file(
+        self, task: _Task, report: Report, until: float
+    ) -> tuple[_DataFileWriter, Report]:
         """Adds rows until the file is full or the time is up. Returns the file and the advanced report."""
-        file, source, inventory = _File(), task.info.name, task.inventory
+        file, source, inventory = _DataFileWriter(), task.info.name, task.inventory
         while True:
             began = self._clock.monotonic()
             versions, key, version = await self._page(task, report)
@@ -351,7 +353,10 @@ class InventoryJob:
             with_records=True,
             deadline=self._deadline(),
         )
-        current = [listed(entry.key, decode_entry_record(entry), latest=True) for entry in entries]
+        current = [
+            to_listed_version(entry.key, decode_entry_record(entry), latest=True)
+            for entry in entries
+        ]
         return current, (cursor or b"").decode(), ""
 
     async def _entries(
@@ -396,7 +401,7 @@ class InventoryJob:
 
 
 def _tasks(info: BucketInfo) -> Iterator[_Task]:
-    for text in documents_of(info.settings).values():
+    for text in stored_configurations(info.settings).values():
         inventory = inventory_of(text)
         if inventory.enabled:
             yield _Task(info, text, inventory)

@@ -56,7 +56,7 @@ _CLEARED = 1 << 62  # tombstone generation, high enough that no deleted bucket r
 
 
 @dataclass(slots=True)
-class MoveStatus:
+class RebalanceStatus:
     """This node's rebalancing progress since the placement changed. `keys_left` is an upper bound."""
 
     revision: int = 0  # 0: not rebalancing
@@ -130,18 +130,18 @@ class Rebalancer:
         self._is_stored = is_stored
         self._sets: dict[int, _SetState] = {}
         self._uploads: dict[str, tuple[str, str]] = {}  # (bucket, key) by upload id
-        self.status = MoveStatus()
+        self.status = RebalanceStatus()
 
     async def run_once(self) -> None:
         """Works for at most MOVE_RUN_S."""
         cluster = self._cluster
         if not cluster.moving:
             self._sets.clear()
-            self.status = MoveStatus()
+            self.status = RebalanceStatus()
             return
         if self.status.revision != cluster.topology.revision:
             self._sets.clear()
-            self.status = MoveStatus(cluster.topology.revision, began_s=self._clock.now())
+            self.status = RebalanceStatus(cluster.topology.revision, began_s=self._clock.now())
         if cluster.oldest_revision() < cluster.topology.revision:
             gc.collect()  # a failed request's traceback cycle may still hold its view
         try:

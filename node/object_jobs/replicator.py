@@ -32,20 +32,26 @@ from node.model.replication import (
     REPLICA_HEADER,
     Replica,
     State,
+    destination_states,
     remote_ids,
-    states,
     with_remote_id,
     with_states,
 )
-from node.model.replication_changes import changes_of, mark_behind, mark_delivered
+from node.model.replication_changes import mark_delivered, mark_metadata_pending, pending_changes
 from node.model.versions import public_id, sort_key_of
 from node.object_jobs.event_delivery import DeliveryFailure
 from node.objects.store import ObjectStore
 from node.protocol.record import Kind, Part, Record
 from node.remote_s3.client import AmbiguousRefusal, Endpoints, RemoteBucket, UnknownEndpoint
-from node.remote_s3.object_metadata import Canned, RemoteMetadata, digests, headers_of, unexpired
+from node.remote_s3.object_metadata import (
+    Canned,
+    RemoteMetadata,
+    checksum_headers,
+    headers_of,
+    without_expired_retention,
+)
 from node.runtime.http_client import HttpResponse
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 REPLICATION_PART_TRIES = 3
 
@@ -143,7 +149,7 @@ class Replicator:
         record = await self._objects.version(
             event.bucket, event.key, _version(event), deadline=self._deadline()
         )
-        if record is None or states(record).get(event.target) is State.COMPLETED:
+        if record is None or destination_states(record).get(event.target) is State.COMPLETED:
             return
         bucket = event.target.partition("/")[2]
         if not await self.may_copy(
@@ -151,7 +157,7 @@ class Replicator:
         ):
             await self.give_up(event)
             return
-        changes = changes_of(record)
+        changes = pending_changes(record)
         is_there = event.target in changes.behind
         remote_id = remote_ids(record).get(event.target, "")
         if is_there:
@@ -174,7 +180,9 @@ class Replicator:
             return with_remote_id(now, event.target, remote_id)
 
         if aspects and not is_there:  # so that a retry does not resend the data
-            await self._note(event, lambda now: mark_behind(note_id(now), event.target, aspects))
+            await self._note(
+                event, lambda now: mark_metadata_pending(note_id(now), event.target, aspects)
+            )
         try:
             if aspects:
                 await self._describe(event, there, record, remote_id, aspects)
@@ -209,7 +217,7 @@ class Replicator:
         protection = await self._objects.protection(
             event.bucket, event.key, record, deadline=self._deadline()
         )
-        return unexpired(protection, self._clock.now())
+        return without_expired_retention(protection, self._clock.now())
 
     async def copy_to(
         self,
@@ -267,8 +275,8 @@ class Replicator:
             for one in page.versions:  # the newest first
                 if one.key != event.key or one.version_id == _version(event):
                     return False
-                arrived = states(one.record).get(event.target) is State.COMPLETED
-                if arrived or event.target in changes_of(one.record).behind:
+                arrived = destination_states(one.record).get(event.target) is State.COMPLETED
+                if arrived or event.target in pending_changes(one.record).behind:
                     return True
             if not page.next_key:
                 return False
@@ -294,7 +302,7 @@ class Replicator:
         part_number: int | None = None,
     ) -> HttpResponse:
         """Sends an object or one part, and verifies the response."""
-        headers = {**headers, **digests(md5, checksums)}
+        headers = {**headers, **checksum_headers(md5, checksums)}
         reading = await self._open(event, part_number)
         try:
             answer = await there.call(

@@ -28,11 +28,11 @@ from node.model.replication import (
     REPLICATION,
     ResyncScan,
     State,
+    destination_states,
     destinations,
-    states,
     with_states,
 )
-from node.object_jobs.event_delivery import Delivery
+from node.object_jobs.event_delivery import DeliveryJob
 from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
@@ -53,7 +53,7 @@ class Resync:
         objects: ObjectStore,
         walks: ReplicationScans,
         lister: Lister,
-        delivery: Delivery,
+        delivery: DeliveryJob,
         throttle: Throttle,
         log: Log,
     ) -> None:
@@ -184,7 +184,7 @@ class Resync:
         """Queues the pending versions of one key, oldest first, and returns their number."""
         count = 0
         for one in reversed(versions):
-            if not everything and State.PENDING not in states(one.record).values():
+            if not everything and State.PENDING not in destination_states(one.record).values():
                 continue
             try:
                 record = await self._objects.version(
@@ -197,7 +197,7 @@ class Resync:
                 return count
             if record is None or record.system.get(REPLICATION) in (State.REPLICA, NOT_REPLICATED):
                 continue
-            there = states(record)
+            there = destination_states(record)
             wanted = destinations(info.settings, one.key, record) if everything else []
             changes = {
                 name: State.PENDING
@@ -213,7 +213,7 @@ class Resync:
                     deadline=self._deadline(),
                 )
                 record = with_states(record, changes)
-            if State.PENDING in states(record).values():
+            if State.PENDING in destination_states(record).values():
                 await self._objects.replicate(info.name, one.key, record, late=True)
                 count += 1
         return count

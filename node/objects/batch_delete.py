@@ -23,7 +23,7 @@ from node.protocol.record import Kind
 from node.quorum.coordinator import Coordinator
 from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.group_commit import GroupCommitter, PlannedWrite, tombstone
-from node.quorum.key_locks import resource_of
+from node.quorum.key_locks import lock_resource
 from node.quorum.lookup import Lookup
 
 GROUP_CONCURRENCY = 2  # per request: one group is checked while the other commits
@@ -114,7 +114,7 @@ class BatchDeleter:
     ) -> dict[int, DeleteResult]:
         """Runs `remove` under the group's locks. On contention, halves the group until only the contended key waits."""
         names = {(info.name, one.key) for one in group.values()}
-        resources = set(map(resource_of, names))
+        resources = set(map(lock_resource, names))
         if VERSIONING in info.settings:
             resources |= {f"versions:{bucket}/{key}" for bucket, key in names}
         try:

@@ -22,19 +22,19 @@ from node.model.versions import (
     ENABLED,
     VERSION_PREFIX,
     VERSIONING,
-    is_own_id,
+    is_native_id,
     is_version,
     public_id,
     sort_key_of,
 )
 from node.objects.batch_delete_entry import BatchEntry, Group, is_safe_base
-from node.objects.object_lock import document_name
+from node.objects.object_lock import lock_document_name
 from node.objects.versions import (
     CLAIMED,
     is_null_sort_key,
+    next_version_factory,
     noncurrent_name,
     split_noncurrent_name,
-    successor,
 )
 from node.protocol import epoch as ep
 from node.protocol import record as records
@@ -107,7 +107,9 @@ class VersionBatchDeleter:
                 kept[number] = _copy(info.name, one.key, found, version)
             make = tombstone(now_ns, info.generation, one.system)
             markers[number] = PlannedWrite(
-                (info.name, one.key), successor(make, info, one.key, version), found.highest
+                (info.name, one.key),
+                next_version_factory(make, info, one.key, version),
+                found.highest,
             )
         copies = await self._group_committer.replace(view, kept, deadline=deadline)
         ready = {
@@ -269,7 +271,7 @@ class VersionBatchDeleter:
             elif is_version(older.record):
                 if CLAIMED not in older.record.system and is_safe_base(older):
                     versions[number] = _Version(older, older.record, False)
-            elif is_own_id(one.version):  # "null" and source ids do not give the sort key
+            elif is_native_id(one.version):  # "null" and source ids do not give the sort key
                 absent.add(number)
         return versions, absent
 
@@ -287,7 +289,7 @@ class VersionBatchDeleter:
         by_set: dict[int, tuple[SetView, dict[int, bytes]]] = {}
         documented = set(versions)
         for number, one in versions.items():
-            name = document_name(bucket, group[number].key, one.record)
+            name = lock_document_name(bucket, group[number].key, one.record)
             owning_set = self._cluster.view(SYSTEM_BUCKET, name)
             if owning_set.previous_placement(SYSTEM_BUCKET, name) is None:
                 names = by_set.setdefault(owning_set.index, (owning_set, {}))[1]

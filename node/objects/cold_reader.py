@@ -16,7 +16,7 @@ from node.protocol.record import Record
 _SUM_BYTES = 8
 
 
-class ColdData(Protocol):
+class ColdDataSource(Protocol):
     """Fetches bytes [start, end) from a cold storage location, or raises Unavailable."""
 
     async def __call__(self, location: ColdLocation, start: int, end: int, /) -> bytes: ...
@@ -26,7 +26,7 @@ class ColdObjectReader:
     """Implements `ObjectReader` for data in cold storage. `record` must include the original parts."""
 
     def __init__(
-        self, read: ColdData, record: Record, location: ColdLocation, start: int, end: int
+        self, read: ColdDataSource, record: Record, location: ColdLocation, start: int, end: int
     ) -> None:
         self.record = record
         self.start = start

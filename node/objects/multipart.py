@@ -35,9 +35,9 @@ from node.model.checksums import (
     DEFAULT,
     check_algorithm,
     check_completion,
-    chosen,
+    client_checksum,
     combine,
-    unknown_checksum,
+    missing_part_checksum_error,
 )
 from node.model.encryption import SEALS
 from node.model.listings import CompletedPart, PartInfo, UploadInfo
@@ -51,7 +51,7 @@ from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.quorum.lookup import Lookup
 from node.repair.multipart_repair import PartRepairer
 from node.repair.relocate import Relocator
-from node.runtime.ports import Rng
+from node.runtime.interfaces import Rng
 from node.shards.body_writer import BodyWriter
 
 Write = Callable[[SetView, Callable[[bytes, bytes], Record], float], Awaitable[Record]]
@@ -213,7 +213,7 @@ class Multipart:
             size=written.size,
             etag=written.etag,
             mtime_ns=now_ns,
-            checksums=chosen(written.checksums),
+            checksums=client_checksum(written.checksums),
             encryption=object_key.system if object_key is not None else {},
         )
 
@@ -389,7 +389,7 @@ class Multipart:
                 raise InvalidPart(part=str(wanted.number))
             for algorithm, value in wanted.checksums.items():
                 if algorithm not in record.checksums:
-                    raise unknown_checksum(algorithm, wanted.number)
+                    raise missing_part_checksum_error(algorithm, wanted.number)
                 if record.checksums[algorithm] != value:
                     raise InvalidPart(part=str(wanted.number))
             if record.size:

@@ -24,12 +24,12 @@ from node.model.listings import ListedVersion
 from node.model.protection import Protection, initial_protection, parse_protection
 from node.protocol.record import Kind, Record
 from node.quorum.erasure_sets import SYSTEM_BUCKET
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 _PREFIX = "lock/"
 
 
-def document_name(bucket: str, key: str, record: Record) -> str:
+def lock_document_name(bucket: str, key: str, record: Record) -> str:
     """Returns the name of the version's lock document. A null version has no id, so its time identifies it."""
     return f"{_PREFIX}{bucket}/{key}\0{record.version_id or record.mtime_ns}"
 
@@ -42,7 +42,9 @@ class ObjectLock:
         self._documents = documents
 
     async def read(self, bucket: str, key: str, record: Record, *, deadline: float) -> Protection:
-        document = await self._documents.read(document_name(bucket, key, record), deadline=deadline)
+        document = await self._documents.read(
+            lock_document_name(bucket, key, record), deadline=deadline
+        )
         return (
             initial_protection(record)
             if document is None
@@ -64,7 +66,7 @@ class ObjectLock:
                 SYSTEM_BUCKET, prefix=root.encode(), after=cursor, limit=1000, deadline=deadline
             )
             names.update(entry.key.decode() for entry in entries)
-        return [one for one in versions if document_name(bucket, one.key, one.record) in names]
+        return [one for one in versions if lock_document_name(bucket, one.key, one.record) in names]
 
     async def change(
         self,
@@ -79,7 +81,7 @@ class ObjectLock:
         """Writes the new protection, then touches the version. Raises NoSuchVersion or the error of `change`."""
         for _attempt in range(COMMIT_ATTEMPTS):
             record = await find()
-            name = document_name(bucket, key, record)
+            name = lock_document_name(bucket, key, record)
             document = await self._documents.read(name, deadline=deadline)
             existing = (
                 initial_protection(record)
@@ -116,5 +118,5 @@ class ObjectLock:
     async def forget(self, bucket: str, key: str, record: Record, *, deadline: float) -> None:
         """Deletes the lock document of a deleted version."""
         await self._documents.delete(
-            document_name(bucket, key, record), expected=None, deadline=deadline
+            lock_document_name(bucket, key, record), expected=None, deadline=deadline
         )

@@ -20,7 +20,7 @@ from node.model import cold_storage
 from node.model.encryption import METHOD
 from node.model.objects import ByteRange, ObjectReader
 from node.model.versions import client_visible_id
-from node.objects.cold_reader import ColdData, ColdObjectReader
+from node.objects.cold_reader import ColdDataSource, ColdObjectReader
 from node.objects.versions import PlacedKey, Versions
 from node.observe.metrics.integrity import IntegrityMetrics
 from node.protocol import drive_ops
@@ -43,7 +43,7 @@ class Reader:
         versions: Versions,
         encrypter: Encrypter,
         sources: ShardSources,
-        cold_data: ColdData,
+        cold_data: ColdDataSource,
         observer: IntegrityMetrics,
     ) -> None:
         self._cluster = cluster

@@ -39,12 +39,12 @@ from node.model.protection import Protection
 from node.model.replication import ResyncScan
 from node.objects.use_cases.buckets import BucketOperations
 from node.objects.use_cases.cold_storage import ColdStorageOperations
-from node.objects.use_cases.deleting import Deletes, ExpiringVersion
+from node.objects.use_cases.deleting import DeleteOperations, ExpiringVersion
 from node.objects.use_cases.events import EventQueue
 from node.objects.use_cases.metadata import MetadataUpdates
-from node.objects.use_cases.multipart_uploads import Uploads
-from node.objects.use_cases.reading import Reads
-from node.objects.use_cases.writing import Writes
+from node.objects.use_cases.multipart_uploads import MultipartOperations
+from node.objects.use_cases.reading import ReadOperations
+from node.objects.use_cases.writing import WriteOperations
 from node.protocol.record import Record
 
 
@@ -55,10 +55,10 @@ class UseCases:
     buckets: BucketOperations
     lister: Lister
     version_lister: VersionLister
-    reads: Reads
-    writes: Writes
-    uploads: Uploads
-    deletes: Deletes
+    reads: ReadOperations
+    writes: WriteOperations
+    uploads: MultipartOperations
+    deletes: DeleteOperations
     revisions: MetadataUpdates
     cold: ColdStorageOperations
     events: EventQueue

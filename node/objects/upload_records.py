@@ -15,7 +15,7 @@ from node.buckets.encryption import key_metadata
 from node.buckets.listing import Lister, decode_entry_record
 from node.errors import HoldfastError, NoSuchUpload
 from node.limits import MAX_PARTS
-from node.model.checksums import chosen
+from node.model.checksums import client_checksum
 from node.model.conditions import if_unchanged
 from node.model.listings import PartInfo, PartListing, UploadInfo, UploadListing
 from node.protocol import record as records
@@ -214,7 +214,7 @@ class UploadRecords:
                     size=existing[number].size,
                     etag=existing[number].etag,
                     mtime_ns=existing[number].mtime_ns,
-                    checksums=chosen(existing[number].checksums),
+                    checksums=client_checksum(existing[number].checksums),
                 )
                 for number in shown
             ),

@@ -61,7 +61,7 @@ def is_null_sort_key(sort_key: str) -> bool:
     return sort_key.endswith(NULL_SUFFIX)
 
 
-def successor(
+def next_version_factory(
     make: RecordFactory,
     info: BucketInfo,
     key: str,
@@ -167,7 +167,7 @@ class Versions:
                     existing = None
                 if condition is not None:
                     condition(existing)
-                made = successor(make, info, placed.key, existing, replica)
+                made = next_version_factory(make, info, placed.key, existing, replica)
                 if replica is not None and existing and sort_key_of(existing) < replica.version_id:
                     return await self._store_older_replica(
                         placed, made, replica, shards, staged, deadline

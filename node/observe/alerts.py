@@ -16,8 +16,8 @@ import msgspec.yaml
 
 from node.observe.metrics import Metrics
 from node.observe.promql import Query, parse_duration
-from node.observe.samples import FINE_S, Labels, SampleWindow, scraped
-from node.runtime.ports import Clock
+from node.observe.samples import FINE_S, Labels, SampleWindow, collect_samples
+from node.runtime.interfaces import Clock
 
 EVALUATION_INTERVAL_S = 15.0
 _PROMETHEUS_ONLY = "AllNodesDown"  # a node cannot report that no node is running
@@ -115,5 +115,7 @@ class Alerts:
         if now - self._evaluated_at < EVALUATION_INTERVAL_S:
             return
         self._evaluated_at = now
-        evaluator.window.add(now, time(), scraped(self._metrics.registry, evaluator.metric_names))
+        evaluator.window.add(
+            now, time(), collect_samples(self._metrics.registry, evaluator.metric_names)
+        )
         self.active, self.pending = evaluator.evaluate(now)

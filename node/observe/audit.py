@@ -95,7 +95,7 @@ def encode_line(entry: AuditRecord) -> bytes:
     return _truncated(msgspec.to_builtins(entry)) + b"\n"
 
 
-def within_limit(line: bytes) -> bytes:
+def truncate_line(line: bytes) -> bytes:
     """Truncates a line from an outbox, where an older version may have left one of any length."""
     if len(line) <= AUDIT_LINE_BYTES and b"\x7f" not in line:
         return line

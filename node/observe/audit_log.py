@@ -19,10 +19,10 @@ from urllib.parse import urlsplit
 
 from node.errors import Unavailable
 from node.limits import AUDIT_BATCH_BYTES, AUDIT_WAITING_BYTES, MIB
-from node.observe.audit import within_limit
+from node.observe.audit import truncate_line
 from node.observe.log import Log
 from node.observe.metrics.process import AuditMetrics
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 AUDIT_SYNC_S = 0.2  # interval between syncs
 AUDIT_OUTBOX_BYTES = 256 * MIB  # disk space for undelivered lines
@@ -38,7 +38,7 @@ Send = Callable[[bytes], Awaitable[None]]  # raises Unavailable if the lines wer
 
 
 # ---- storage ----
-class PlainFile:
+class AuditFile:
     """An audit log file. To rotate it, rename it; the next write creates a new file."""
 
     waiting_bytes = 0
@@ -126,7 +126,7 @@ def _append(path: Path, data: bytes) -> None:
 
 
 # ---- delivery ----
-def to_webhook(address: str, post: Callable[[str, bytes], Awaitable[int]]) -> Send:
+def webhook_sender(address: str, post: Callable[[str, bytes], Awaitable[int]]) -> Send:
     async def send(lines: bytes) -> None:
         status = await post(address, lines)
         if not 200 <= status < 300:
@@ -135,7 +135,7 @@ def to_webhook(address: str, post: Callable[[str, bytes], Awaitable[int]]) -> Se
     return send
 
 
-def to_syslog(address: str) -> Send:
+def syslog_sender(address: str) -> Send:
     """Returns a sender that writes RFC 5424 messages over TCP, with octet-counting framing (RFC 6587)."""
     parts = urlsplit(address)
     host, port, name = parts.hostname or "", parts.port or 601, socket.gethostname()
@@ -143,7 +143,7 @@ def to_syslog(address: str) -> Send:
     async def send(lines: bytes) -> None:
         messages = []
         for line in filter(None, lines.splitlines()):
-            text = f"<{_PRIORITY}>1 - {name} holdfast - audit - ".encode() + within_limit(line)
+            text = f"<{_PRIORITY}>1 - {name} holdfast - audit - ".encode() + truncate_line(line)
             messages.append(b"%d %s" % (len(text), text))
         try:
             _, writer = await asyncio.open_connection(host, port)
@@ -165,7 +165,7 @@ class AuditLog:
 
     def __init__(
         self,
-        storage: PlainFile | Outbox,
+        storage: AuditFile | Outbox,
         send: Send | None,
         *,
         refuses: bool,

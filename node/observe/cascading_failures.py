@@ -52,7 +52,7 @@ PATTERNS: tuple[CascadePattern, ...] = (
 )
 
 
-class Correlator:
+class CascadeDetector:
     """Matches failure events against the cascade patterns."""
 
     def __init__(self, patterns: tuple[CascadePattern, ...] = PATTERNS) -> None:

@@ -15,7 +15,7 @@ import msgspec
 from node.limits import HISTORY_COARSE_S, HISTORY_FINE_S, HISTORY_HOURS, HISTORY_MINUTES
 from node.observe.metric_types import CALL_BOUNDS_S, REQUEST_BOUNDS_S, Histograms
 from node.observe.metrics import Metrics
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 
 class IntervalStats(msgspec.Struct, array_like=True, frozen=True, gc=False):

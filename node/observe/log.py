@@ -160,7 +160,7 @@ class _Sink:
     log = debug = info = warning = warn = error = critical = exception = fatal = msg
 
 
-class _Bridge(logging.Handler):
+class _StdlibLogHandler(logging.Handler):
     """Forwards the standard library log records of other libraries to structlog."""
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -174,8 +174,8 @@ class _Bridge(logging.Handler):
 
 def _adopt_standard_logging(level: int) -> None:
     root = logging.getLogger()
-    for handler in [h for h in root.handlers if isinstance(h, _Bridge)]:
+    for handler in [h for h in root.handlers if isinstance(h, _StdlibLogHandler)]:
         root.removeHandler(handler)
-    root.addHandler(_Bridge())
+    root.addHandler(_StdlibLogHandler())
     # Below WARNING, libraries log every connection and request.
     root.setLevel(max(level, logging.WARNING))

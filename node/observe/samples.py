@@ -15,7 +15,7 @@ Vector = dict[Labels, float]
 Samples = Mapping[str, Vector]  # by sample name, with suffixes such as _total
 
 
-def scraped(registry: CollectorRegistry, names: Iterable[str]) -> Samples:
+def collect_samples(registry: CollectorRegistry, names: Iterable[str]) -> Samples:
     """Returns the current samples of the metrics in `names`."""
     found: dict[str, Vector] = {}
     for family in registry.restricted_registry(names).collect():

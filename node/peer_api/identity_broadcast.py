@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 from node.cluster.membership import Membership
 from node.errors import HoldfastError
-from node.identity.ports import Broadcaster
+from node.identity.interfaces import Broadcaster
 from node.identity.replica import confirms_version, encode_announcement
 from node.quorum.fan_out import FanOut
 from node.rpc.client import PeerClient

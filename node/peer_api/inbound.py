@@ -38,7 +38,7 @@ from node.rpc.errors import (
 from node.rpc.link import Identity
 from node.rpc.methods import Method
 from node.rpc.wire.holdfast import peer_pb2 as pb
-from node.runtime.ports import Clock, Rng, WireStream
+from node.runtime.interfaces import Clock, Rng, WireStream
 from node.runtime.scheduling import call_after_pending_io, wake
 
 T = TypeVar("T")
@@ -75,7 +75,7 @@ def _ignore(_request_id: str) -> None:
     pass
 
 
-class Inbound:
+class PeerServer:
     """Serves incoming peer streams. Pass `accept` to the transport's listener."""
 
     def __init__(
@@ -327,7 +327,7 @@ class _Session:
 
     def __init__(
         self,
-        inbound: Inbound,
+        inbound: PeerServer,
         stream: WireStream,
         peer: str,
         incarnation: int,

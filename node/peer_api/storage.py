@@ -12,7 +12,7 @@ from node.peer_api.inbound import PeerContext
 from node.quorum import messages
 from node.quorum.local_member import LocalMember
 from node.runtime.arena import Arena
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 from node.shards import streams as shards
 from node.shards.receiver import ShardReceiver
 

@@ -48,7 +48,7 @@ def text(epoch: bytes) -> str:
     return f"{number(epoch)}.{epoch[8:].hex()}"
 
 
-class Attempts:
+class AttemptIdGenerator:
     """Generates unique attempt ids.
 
     Uniqueness across restarts requires `incarnation` (48 bits of wall-clock milliseconds) to grow with each start.

@@ -61,7 +61,7 @@ class RepairTransition(enum.IntEnum):
     SUPERSEDED = 4
 
 
-def highest_answered(register: Register, floor: bytes) -> bytes:
+def reported_epoch(register: Register, floor: bytes) -> bytes:
     """Returns the highest epoch to report, which is at least the floor if the register has no entries."""
     return register.highest if register.entries else max(register.highest, floor)
 
@@ -69,7 +69,7 @@ def highest_answered(register: Register, floor: bytes) -> bytes:
 def commit(register: Register, floor: bytes, base: bytes, entry: Entry) -> tuple[Register, bool]:
     """Accepts `entry` if nothing newer than its base was accepted or promised."""
     assert entry.epoch > base and not entry.decided
-    if highest_answered(register, floor) > base:  # also true if the entry is already present
+    if reported_epoch(register, floor) > base:  # also true if the entry is already present
         return register, register.find(entry.epoch) is not None
     # The epoch is above the base and therefore above every entry, so the order is kept.
     return Register(entry.epoch, (*register.entries, entry)), True

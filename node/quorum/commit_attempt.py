@@ -15,7 +15,7 @@ from node.protocol.record import Record
 from node.quorum import messages
 from node.quorum.erasure_sets import Cluster, SetMember, SetView
 from node.quorum.fan_out import FanOut, ReadOnlyFuture
-from node.quorum.latencies import RequestKind
+from node.quorum.latency_tracker import RequestKind
 
 
 class ShardsMissing(OutcomeUnknown):

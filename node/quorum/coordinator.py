@@ -39,9 +39,15 @@ from node.protocol import record as records
 from node.protocol.record import Kind, Record
 from node.quorum import messages
 from node.quorum.commit_attempt import CommitAttempt
-from node.quorum.epoch_cache import BaseGuess, EpochCache
+from node.quorum.epoch_cache import EpochCache, PredictedBaseEpoch
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
-from node.quorum.key_locks import KeyLocks, LockedKey, lock_class, resource_of, round_of
+from node.quorum.key_locks import (
+    KeyLocks,
+    LockedKey,
+    lock_metric_label,
+    lock_resource,
+    new_lock_round,
+)
 from node.quorum.lookup import Lookup, LookupResult
 
 COMMIT_RESEND_DELAYS_S = (0.1, 0.2, 0.4)  # before resending a commit whose response was lost
@@ -61,7 +67,7 @@ class Coordinator:
         lookup: Lookup,
         locks: KeyLocks,
         epochs: EpochCache,
-        attempts: ep.Attempts,
+        attempts: ep.AttemptIdGenerator,
         observer: QuorumMetrics,
     ) -> None:
         self._cluster = cluster
@@ -177,7 +183,7 @@ class Coordinator:
         key: bytes,
         condition: Condition | None,
         skip_absent: bool,
-    ) -> BaseGuess | None:
+    ) -> PredictedBaseEpoch | None:
         """Guesses the base. Returns None for writes that must read first and for documents versioned by epoch."""
         if condition is not None:
             return None
@@ -217,7 +223,7 @@ class Coordinator:
         able = sum(map(len, map(attempt.slots_of, reach.lock_servers)))
         if not reach.can_lock or able < attempt.quorum:
             return None
-        resource = resource_of(name)
+        resource = lock_resource(name)
         acquire, release = self.locks.requests(resource, deadline)
         attempt.send_locking(reach.lock_servers, acquire, deadline=deadline)
         if able == view.n:
@@ -229,7 +235,7 @@ class Coordinator:
         if attempt.accepted:
             attempt.send_skipped(deadline=deadline)
             return LockedKey(resource, release)
-        return await self._contend(attempt, name, round_of(reach), acquire, release, deadline)
+        return await self._contend(attempt, name, new_lock_round(reach), acquire, release, deadline)
 
     async def _contend(
         self,
@@ -241,7 +247,7 @@ class Coordinator:
         deadline: float,
     ) -> LockedKey | None:
         """Continues `_lock_and_commit` when the votes are not unanimous, so the holder of the lock matters."""
-        view, resource = attempt.view, resource_of(name)
+        view, resource = attempt.view, lock_resource(name)
         attempt.attach_round(round_)
 
         def enough() -> bool:
@@ -278,7 +284,7 @@ class Coordinator:
             return LockedKey(resource, b"")
         try:
             held = await self.locks.wait_in_queue(
-                resource, lock_class(name), taken=True, deadline=deadline
+                resource, lock_metric_label(name), taken=True, deadline=deadline
             )
         except (LockContended, QuorumLost) as error:
             raise OutcomeUnknown(

@@ -32,7 +32,7 @@ class _LastWrite(msgspec.Struct, frozen=True, gc=False):
     here: bool  # coordinated by this node
 
 
-class BaseGuess(msgspec.Struct, frozen=True):
+class PredictedBaseEpoch(msgspec.Struct, frozen=True):
     """A guessed base. Hit rates are kept per `kind`: (bucket, whether the key's last write is cached)."""
 
     base: bytes
@@ -49,7 +49,7 @@ class EpochCache:
         self._floors: dict[int, bytes] = {}
         self._shares: dict[tuple[str, bool], float] = {}
 
-    def guess(self, set_index: int, bucket: str, key: bytes) -> BaseGuess:
+    def guess(self, set_index: int, bucket: str, key: bytes) -> PredictedBaseEpoch:
         written = self._written.get((set_index, key))
         kind = (bucket, written is not None)
         if written is not None:
@@ -58,7 +58,7 @@ class EpochCache:
             base = self._floors.get(set_index, ep.ZERO)
             if base != ep.ZERO:
                 base = ep.make(ep.number(base) + 1, bytes(ep.ATTEMPT_BYTES))
-        return BaseGuess(base, kind, self._shares.get(kind, 1.0) >= EPOCHS_GUESS_SHARE)
+        return PredictedBaseEpoch(base, kind, self._shares.get(kind, 1.0) >= EPOCHS_GUESS_SHARE)
 
     def holds_object(self, set_index: int, key: bytes) -> bool:
         """Returns whether the key's last known write in this set stored an object."""
@@ -70,7 +70,7 @@ class EpochCache:
         written = self._written.get((set_index, key))
         return written is not None and written.here and ep.revision(written.epoch) >= revision
 
-    def record_outcome(self, guess: BaseGuess, right: bool) -> None:
+    def record_outcome(self, guess: PredictedBaseEpoch, right: bool) -> None:
         """Updates the hit rate, whether or not the guess was used."""
         share = self._shares.get(guess.kind)
         if share is None:

@@ -26,11 +26,11 @@ from node.protocol import drive_ops
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.quorum import messages
-from node.quorum.latencies import LatencyTracker
+from node.quorum.latency_tracker import LatencyTracker
 from node.quorum.local_member import LocalMember
 from node.rpc.client import PeerClient
 from node.rpc.methods import Method
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 SYSTEM_BUCKET = records.SYSTEM_BUCKET
 DRIVES_ONLINE = "drives_online"  # heartbeat field: bit mask of the node's drives

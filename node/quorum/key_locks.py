@@ -57,7 +57,7 @@ class KeyLocks:
         observer: LockMetrics,
         first_owner: int = 0,
     ) -> None:
-        """`first_owner` is where this process's owner numbers start. Each process of a node has its own range."""
+        """`first_owner_number` is where this process's owner numbers start. Each process of a node has its own range."""
         self._cluster = cluster
         self._clock = cluster.clock
         self._lookup = lookup
@@ -88,12 +88,12 @@ class KeyLocks:
             # Nodes of a pool that is joining or draining grant no locks, so the epochs are read after locking.
             return await self.take_in_queue(view, key, name, epochs, deadline)
         bound = min(LOCK_ATTEMPT_S, deadline - self._clock.monotonic())
-        resource = resource_of(name)
+        resource = lock_resource(name)
         request, release = self.requests(resource, deadline)
         fan_out: FanOut[str, bytes] = FanOut()
         states: dict[int, drive_ops.KeyState] = {}
         reach = self._cluster.reach(view)
-        members, round_ = reach.lock_servers, round_of(reach)
+        members, round_ = reach.lock_servers, new_lock_round(reach)
         wanted = view.read_quorum if epochs else 0
         for member in members:
             fan_out.add(
@@ -129,7 +129,7 @@ class KeyLocks:
         drives = sum(len(member.drives) for member in members)
         reachable = len(members) >= round_.quorum and drives >= view.read_quorum
         if not lost_to_others and not reachable:
-            self._observer.lock_timeout(lock_class(name))
+            self._observer.lock_timeout(lock_metric_label(name))
             raise QuorumLost(
                 f"no quorum to lock the key: {len(round_.granted)} lock servers granted, "
                 f"{round_.quorum} needed; {len(states)} drives responded, {view.read_quorum} "
@@ -171,9 +171,9 @@ class KeyLocks:
     ) -> LockedKey:
         """Queues for a lock that is held (`taken`) or that timed out, then reads the highest epochs if `epochs`."""
         held = await self.wait_in_queue(
-            resource_of(name), lock_class(name), taken=taken, deadline=deadline
+            lock_resource(name), lock_metric_label(name), taken=taken, deadline=deadline
         )
-        locked = LockedKey(resource_of(name), b"", held)
+        locked = LockedKey(lock_resource(name), b"", held)
         try:
             if epochs:
                 await self.read_epochs(view, key, locked, deadline)
@@ -241,7 +241,7 @@ class KeyLocks:
             del self._lingering[locked.resource]
 
 
-def round_of(reach: Reachability) -> Round:
+def new_lock_round(reach: Reachability) -> Round:
     """Returns a lock round in which offline lock servers already count as failed."""
     round_ = Round(reach.all_lock_servers, LockMode.WRITE)
     online_members = {member.node for member in reach.lock_servers}
@@ -251,11 +251,11 @@ def round_of(reach: Reachability) -> Round:
     return round_
 
 
-def resource_of(name: tuple[str, str]) -> str:
+def lock_resource(name: tuple[str, str]) -> str:
     return f"object:{name[0]}/{name[1]}"
 
 
-def lock_class(name: tuple[str, str]) -> str:
+def lock_metric_label(name: tuple[str, str]) -> str:
     """Returns the metric label for a key's lock: object, bucket, iam or config, never the key itself."""
     bucket, key = name
     if bucket != SYSTEM_BUCKET or key.startswith(("multipart/", "part/")):

@@ -17,7 +17,7 @@ from locks.messages import Granted
 from locks.messages import Reply as LockReply
 from locks.messages import encode as encode_lock
 from node.cluster.lock_server import LockServer
-from node.drives.gate import DriveGate, operation_of
+from node.drives.gate import DriveGate, operation_name_from_tag
 from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.epoch_cache import EpochCache
@@ -121,7 +121,7 @@ class LocalMember:
         self, items: Sequence[tuple[bytes, bytes]], made: Callable[[Replies], T], *, deadline: float
     ) -> asyncio.Future[T]:
         alike = len({op[1:2] for _, op in items}) == 1  # compares the type tags
-        name = operation_of(items[0][1]) if alike else None
+        name = operation_name_from_tag(items[0][1]) if alike else None
         if name in _BATCHABLE and len(dict(items)) < len(items):
             return self._several(items, made, name, deadline)
         if name is not None:
@@ -170,7 +170,7 @@ class LocalMember:
         found = [_UNKNOWN_OP] * len(items)
         kinds: dict[str, list[int]] = {}
         for index, (_, op) in enumerate(items):
-            name = operation_of(op)
+            name = operation_name_from_tag(op)
             if name is not None:
                 kinds.setdefault(name, []).append(index)
         asked = [

@@ -35,7 +35,7 @@ from node.quorum import messages
 from node.quorum.batches import SkipNode, call_slots
 from node.quorum.erasure_sets import Cluster, SetMember, SetView
 from node.quorum.fan_out import FanOut
-from node.quorum.latencies import RequestKind
+from node.quorum.latency_tracker import RequestKind
 
 _highest = attrgetter("highest")
 

@@ -25,7 +25,7 @@ from node.limits import KIB
 from node.model.objects import Subresource
 from node.remote_s3.credential_reload import CredentialReloader
 from node.runtime.http_client import HttpResponse
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 MAX_RESPONSE_BYTES = 64 * KIB
 PROBE_TIMEOUT_S = 15.0  # for the request that checks a target's credentials and region
@@ -79,7 +79,7 @@ class AmbiguousRefusal(TargetFailed):
     """A failure that may affect one request or the whole target. RemoteBucket.check determines which."""
 
 
-def refusal(response: HttpResponse, query: Pairs = ()) -> TargetFailed | CodedError:
+def response_error(response: HttpResponse, query: Pairs = ()) -> TargetFailed | CodedError:
     """Returns the error of a failed response: TargetFailed if other requests may fail too, else CodedError."""
     match = _CODE.search(response.body)
     code = match[1].decode() if match else ""
@@ -222,7 +222,7 @@ class RemoteBucket:
         failed_late = method != "GET" and _ERROR_DOCUMENT.match(response.body)
         if 200 <= response.status < 300 and not failed_late:
             return response
-        error = refusal(response, query)
+        error = response_error(response, query)
         if self._policy is None:
             raise error
         text = f"{self._policy.name} {error}"
@@ -248,7 +248,7 @@ class RemoteBucket:
         async def attempt(_deadline: float = 0.0) -> HttpResponse:
             response = await self._request(method, path, query, given, body, max_bytes)
             if self._policy is not None and response.status in _TRANSIENT_STATUSES:
-                raise refusal(response)
+                raise response_error(response)
             return response
 
         if self._policy is None:
@@ -316,7 +316,7 @@ def _raise_if_target_error(probed: HttpResponse) -> None:
     """Raises TargetFailed for a target-wide error. A target that accepts objects may still refuse listings."""
     if probed.status in (200, 501):
         return
-    error = refusal(probed)
+    error = response_error(probed)
     if isinstance(error, TargetFailed) and b"<Code>AccessDenied</Code>" not in probed.body:
         raise TargetFailed(str(error))
 

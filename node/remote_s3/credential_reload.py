@@ -10,7 +10,7 @@ from node.config.options import BY_NAME, RemoteTargetConfig
 from node.limits import REMOTE_CREDENTIALS_S
 from node.observe.log import Log
 from node.runtime.file_reader import AsyncFileReader
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 
 class CredentialReloader:

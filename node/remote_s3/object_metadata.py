@@ -24,7 +24,7 @@ Canned = Callable[[str], str]  # maps a stored ACL to the closest canned ACL
 _NO_ACLS = frozenset({"AccessControlListNotSupported", "NotImplemented"})
 
 
-def unexpired(protection: Protection, now_s: float) -> Protection:
+def without_expired_retention(protection: Protection, now_s: float) -> Protection:
     """Returns the protection without a retention that has ended: S3 servers refuse a date in the past."""
     if protection.retains(int(now_s * 1e9)):
         return protection
@@ -33,8 +33,13 @@ def unexpired(protection: Protection, now_s: float) -> Protection:
 
 def headers_of(record: Record, protection: Protection) -> dict[str, str]:
     """Returns the headers for a PUT of the object. The ACL is omitted, because a target without ACLs rejects it."""
-    found = {name: text_of(value) for name, value in headers_without_storage_state(record).items()}
-    found |= {f"x-amz-meta-{name}": text_of(value) for name, value in record.metadata.items()}
+    found = {
+        name: original_header_text(value)
+        for name, value in headers_without_storage_state(record).items()
+    }
+    found |= {
+        f"x-amz-meta-{name}": original_header_text(value) for name, value in record.metadata.items()
+    }
     if record.tags:
         found["x-amz-tagging"] = urlencode(record.tags)
     if protection.mode is not None:
@@ -45,7 +50,7 @@ def headers_of(record: Record, protection: Protection) -> dict[str, str]:
     return found
 
 
-def digests(etag: str, checksums: Mapping[str, str]) -> dict[str, str]:
+def checksum_headers(etag: str, checksums: Mapping[str, str]) -> dict[str, str]:
     """Returns the headers with which the target verifies the data: its MD5 and, if present, a checksum."""
     found = {"content-md5": base64.b64encode(bytes.fromhex(etag)).decode()}
     for algorithm, value in list(checksums.items())[:1]:
@@ -121,7 +126,7 @@ def _date(time_ns: int) -> str:
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{rest_ns // 1_000_000:03}Z"
 
 
-def text_of(value: str) -> str:
+def original_header_text(value: str) -> str:
     """Returns the text that the client sent. Headers are stored decoded as Latin-1, and form fields as UTF-8."""
     try:
         return value.encode("latin-1").decode("utf-8")

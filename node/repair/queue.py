@@ -31,7 +31,7 @@ from node.quorum.coordinator import Coordinator
 from node.quorum.erasure_sets import Cluster, SetView
 from node.repair.key_repair import KeyRepairer, RepairResult, RepairTask
 from node.repair.work_assignment import PendingQueue, QueuePage
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 # Minimum time for which a failed repair ranks behind all untried ones.
 REPAIR_BACKOFF_S = 10.0

@@ -22,11 +22,11 @@ from node.protocol.record import Kind, Part, Record
 from node.quorum.coordinator import Coordinator
 from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.lookup import Lookup, LookupResult
-from node.shards.bodies import CopySourceBody
 from node.shards.body_writer import BodyWriter, StoredBody
 from node.shards.inline import inline_bytes
 from node.shards.reader import InMemoryReader, ShardedObjectReader
 from node.shards.streams import ShardSources
+from node.shards.upload_bodies import CopySourceBody
 
 _UPLOAD_PARTS = records.catalog_key(records.SYSTEM_BUCKET, "part/")
 

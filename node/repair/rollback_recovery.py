@@ -16,7 +16,7 @@ from node.limits import ROLLBACK_WARN_AFTER_S
 from node.observe.log import Log
 from node.protocol.drive_ops import DriveFault
 from node.quorum.erasure_sets import Cluster
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 REMEDY = "restore its current contents, or accept it as it is with `holdfast drive accept`"
 

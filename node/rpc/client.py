@@ -13,14 +13,14 @@ from functools import partial
 
 from node.errors import HoldfastError, TargetDown
 from node.guard.guard import Guard
-from node.guard.policy import PEER_METHODS, assert_tables
+from node.guard.policy import PEER_METHODS, validate_policy_tables
 from node.guard.targets import Target
 from node.rpc.auth import IncarnationTable
 from node.rpc.errors import PeerRefused
 from node.rpc.link import Identity, Link, LinkState
 from node.rpc.methods import LANES, LINK_LANES, Lane, Method
 from node.rpc.transfer import Download, TransferManager, Upload
-from node.runtime.ports import Clock, Rng, Wire
+from node.runtime.interfaces import Clock, Rng, Wire
 
 PATH = "peer"
 
@@ -40,7 +40,7 @@ class LinkFailure:
     current: int = 0
 
 
-def no_request() -> str:
+def no_request_id() -> str:
     return ""
 
 
@@ -61,10 +61,10 @@ class PeerClient:
         clock: Clock,
         rng: Rng,
         roster: IncarnationTable,
-        request_id: Callable[[], str] = no_request,
+        request_id: Callable[[], str] = no_request_id,
     ) -> None:
         assert me.node not in peers
-        assert_tables(method.name for method in Method)
+        validate_policy_tables(method.name for method in Method)
         self.peers = tuple(peers)
         self._guard = guard
         self._clock = clock

@@ -29,7 +29,7 @@ from node.rpc import auth
 from node.rpc.errors import BAD_MESSAGE, STALE_INCARNATION, WRONG_TARGET, PeerRefused, decode_error
 from node.rpc.methods import Lane, Method
 from node.rpc.wire.holdfast import peer_pb2 as pb
-from node.runtime.ports import Clock, Rng, Wire, WireConnection, WireStream
+from node.runtime.interfaces import Clock, Rng, Wire, WireConnection, WireStream
 from node.runtime.scheduling import call_after_pending_io, wake
 
 NOTIFY_DELAY_S = 0.005  # how long a one-way message waits to share a batch with a call
@@ -79,7 +79,7 @@ class _Outgoing(msgspec.Struct):
     future: asyncio.Future[bytes] | None
 
 
-class _OneWay(msgspec.Struct):
+class _UnconfirmedMessage(msgspec.Struct):
     message: _Outgoing
     queued_at: float
     confirmed_by: int  # a reply to the call with this id, or to a later one
@@ -116,7 +116,7 @@ class Link:
         self._waiting: dict[int, asyncio.Future[bytes]] = {}
         self._next_id = 1
         # At most half a queue, so that resending leaves space for calls.
-        self._unconfirmed: collections.deque[_OneWay] = collections.deque(
+        self._unconfirmed: collections.deque[_UnconfirmedMessage] = collections.deque(
             maxlen=limits.PEER_QUEUE_FRAMES // 2
         )
         self._gate: asyncio.Future[None] | None = None  # wakes the writer
@@ -156,7 +156,7 @@ class Link:
         message = _Outgoing(method, payload, expires_at, request_id, None)
         # Calls get their ids as they leave the queue, so no earlier call has this one.
         later_call = self._next_id + len(self._queue)
-        self._unconfirmed.append(_OneWay(message, self._clock.monotonic(), later_call))
+        self._unconfirmed.append(_UnconfirmedMessage(message, self._clock.monotonic(), later_call))
         if self.state is LinkState.READY and len(self._queue) < limits.PEER_QUEUE_FRAMES:
             self._queue.append(message)
             if self._notify_timer is None:

@@ -22,7 +22,7 @@ from node.guard.targets import Target
 from node.rpc.errors import decode_error
 from node.rpc.link import CONNECT_S, Link, Session
 from node.rpc.wire.holdfast import peer_pb2 as pb
-from node.runtime.ports import Clock, WireStream
+from node.runtime.interfaces import Clock, WireStream
 
 T = TypeVar("T")
 

@@ -27,7 +27,7 @@ from typing import cast
 from node import limits
 from node.errors import HoldfastError, TargetFailed
 from node.runtime.buffers import uninitialized_buffer
-from node.runtime.tls import CertificateBundle, Certificates, as_file
+from node.runtime.tls import CertificateBundle, Certificates, temporary_pem_file
 
 CONNECT_S = 2.0
 OPENING_S = 3.0  # for a new connection to open its first stream
@@ -187,9 +187,12 @@ def _context(material: CertificateBundle, protocol: ssl._SSLMethod) -> ssl.SSLCo
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_mode = ssl.CERT_REQUIRED
-    with as_file(material.certificate) as certificate, as_file(material.key) as key:
+    with (
+        temporary_pem_file(material.certificate) as certificate,
+        temporary_pem_file(material.key) as key,
+    ):
         context.load_cert_chain(certificate, key)
-    with as_file(material.ca) as authority:
+    with temporary_pem_file(material.ca) as authority:
         context.load_verify_locations(authority)
     return context
 

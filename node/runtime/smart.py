@@ -22,7 +22,7 @@ def device_of(path: str, sysfs: Path = Path("/sys")) -> str | None:
     return f"/dev/{disk.name}"
 
 
-async def expects_to_fail(path: str) -> bool | None:
+async def predicts_failure(path: str) -> bool | None:
     """Returns whether SMART predicts a failure, or None if unknown. Times out after SMARTCTL_TIMEOUT_S."""
     device = await asyncio.to_thread(device_of, path)
     if device is None:

@@ -69,7 +69,10 @@ class Certificates:
 
     def _load(self, context: ssl.SSLContext, material: CertificateBundle) -> None:
         try:
-            with as_file(material.certificate) as certificate, as_file(material.key) as key:
+            with (
+                temporary_pem_file(material.certificate) as certificate,
+                temporary_pem_file(material.key) as key,
+            ):
                 context.load_cert_chain(certificate, key)
         except (OSError, ssl.SSLError) as error:
             raise ConfigError(
@@ -113,13 +116,13 @@ def _why(error: OSError) -> str:
 def _decoded(path: str, data: bytes) -> bytes:
     """Converts a file with a byte order mark to UTF-8. Other files may have comments in any encoding."""
     try:
-        return text_files.decode(data).encode() if text_files.encoding_of(data) else data
+        return text_files.decode(data).encode() if text_files.encoding_from_bom(data) else data
     except ValueError as error:
         raise ConfigError(f"{path} cannot be read: {error}") from error
 
 
 @contextlib.contextmanager
-def as_file(pem: bytes) -> Iterator[str]:
+def temporary_pem_file(pem: bytes) -> Iterator[str]:
     """Yields a path to the PEM data, because OpenSSL reads only files, and none with a byte order mark."""
     with os.fdopen(os.memfd_create("pem"), "wb") as file:
         file.write(pem)

@@ -9,7 +9,7 @@ import asyncio
 import ssl
 
 from node.config.tls import TlsFiles
-from node.runtime.tls import Certificates, as_file
+from node.runtime.tls import Certificates, temporary_pem_file
 
 STEP_TIMEOUT_S = 1.0  # for each step of a diagnostic handshake
 
@@ -100,9 +100,9 @@ def _context(mine: Certificates, side: ssl._SSLMethod) -> ssl.SSLContext:
     context.verify_mode = ssl.CERT_REQUIRED
     context.set_alpn_protocols(["h2"])
     with (
-        as_file(found.certificate) as certificate,
-        as_file(found.key) as key,
-        as_file(found.ca) as ca,
+        temporary_pem_file(found.certificate) as certificate,
+        temporary_pem_file(found.key) as key,
+        temporary_pem_file(found.ca) as ca,
     ):
         context.load_cert_chain(certificate, key)
         context.load_verify_locations(ca)

@@ -27,7 +27,7 @@ from node.errors import Shed
 from node.guard.bulkhead import Bulkhead
 from node.guard.policy import S3_LANES, AdmissionClass
 from node.observe.metrics.requests import RequestMetrics
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 from node.s3.types import BodyKind, Operation
 
 BODY_COPIES = 3  # copies of a small body in memory: the body, its shards, the send buffers
@@ -84,7 +84,7 @@ class Permit:
         "weight",
     )  # fmt: skip
 
-    def __init__(self, clock: Clock, queue: ClassQueue, weight: int, size_bytes: int) -> None:
+    def __init__(self, clock: Clock, queue: AdmissionQueue, weight: int, size_bytes: int) -> None:
         task = asyncio.current_task()
         assert task is not None
         self._clock = clock
@@ -96,7 +96,7 @@ class Permit:
         self._recall = _nothing_to_recall
         self.begin(queue, weight, size_bytes)
 
-    def begin(self, queue: ClassQueue, weight: int, size_bytes: int) -> None:
+    def begin(self, queue: AdmissionQueue, weight: int, size_bytes: int) -> None:
         self.queue = queue
         self.weight = weight  # bytes reserved in the queue
         self.size_bytes = size_bytes
@@ -162,7 +162,7 @@ def _nothing_to_recall() -> None:
     """The recall callback of a request that has borrowed nothing."""
 
 
-class ClassQueue:
+class AdmissionQueue:
     """The permits and the wait queue of one traffic class."""
 
     def __init__(
@@ -319,7 +319,7 @@ class Admission:
         self._clock = clock
         self._observer = observer
         self.queues = {
-            traffic: ClassQueue(traffic, lanes[traffic], memory_bytes, clock)
+            traffic: AdmissionQueue(traffic, lanes[traffic], memory_bytes, clock)
             for traffic in TrafficClass
         }
 
@@ -366,7 +366,7 @@ class Admission:
         client.begin(queue, weight, size_bytes)
         queue.clients.add(client)
 
-    async def _wait(self, queue: ClassQueue, cost_bytes: int) -> int:
+    async def _wait(self, queue: AdmissionQueue, cost_bytes: int) -> int:
         weight = queue.weight_of(cost_bytes)
         self._observer.admission(queue.traffic, "waiting", 1)
         try:

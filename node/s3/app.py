@@ -26,12 +26,12 @@ from node.objects.store import ObjectStore
 from node.observe.health import Health
 from node.observe.metrics.requests import RequestMetrics
 from node.observe.ring_buffers import RingBuffer, TracedRequest
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 from node.s3.authorization.access import Access
 from node.s3.local_client import LocalS3Client
 from node.s3.operations.table import CONTROL, OPERATIONS, PAGES, policy_names
 from node.s3.pipeline import S3Pipeline, host_id
-from node.s3.routing import Router, virtual_bucket
+from node.s3.routing import Router, virtual_hosted_bucket
 from node.s3.types import Services
 
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -90,7 +90,7 @@ class S3App(FastAPI):
     def _names_bucket(self, scope: Scope) -> bool:
         host = next((value for name, value in scope["headers"] if name == b"host"), b"")
         name = host.decode("latin-1")
-        return any(virtual_bucket(name, domain) for domain in self.domains)
+        return any(virtual_hosted_bucket(name, domain) for domain in self.domains)
 
 
 def _is_signed(scope: Scope) -> bool:

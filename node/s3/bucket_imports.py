@@ -105,7 +105,7 @@ class ImportResult:
     lost: tuple[str, ...]
 
 
-def settings_in(archive: bytes) -> dict[str, dict[str, str]]:
+def read_bucket_settings(archive: bytes) -> dict[str, dict[str, str]]:
     """Returns each bucket's files in the archive, by name. Raises InvalidArchive."""
     found: dict[str, dict[str, str]] = {}
     for path, text in unpack(archive).items():
@@ -144,7 +144,7 @@ def _has(text: str, path: str) -> bool:
         return False
 
 
-def quota_in(files: Mapping[str, str]) -> Quota:
+def parse_quota(files: Mapping[str, str]) -> Quota:
     """Returns the bucket's quota. Raises CodedError if it is malformed or unsupported."""
     try:
         quota = msgspec.json.decode(files.get(_QUOTA, "{}"), type=_Quota)
@@ -200,7 +200,7 @@ class BucketImporter:
 
     async def stage(self, archive: bytes) -> None:
         """Applies the archive to the draft. Raises InvalidArchive, or AuthError if a permission is missing."""
-        buckets = settings_in(archive)
+        buckets = read_bucket_settings(archive)
         ambiguous = set() if self._options.all_locked else _ambiguous_buckets(buckets)
         for bucket, files in buckets.items():
             await self._open(bucket)
@@ -275,7 +275,7 @@ class BucketImporter:
             return await foreign.apply_policy(text, put, bucket, bucket, of_minio=of_minio)
         root = foreign.parse(text)
         losses = (
-            await foreign.apply(setting, root, put) if foreign.configures(setting, root) else []
+            await foreign.apply(setting, root, put) if foreign.has_settings(setting, root) else []
         )
         if setting is foreign.ENCRYPTION and not losses:
             self._need_key(bucket)
@@ -291,7 +291,7 @@ class BucketImporter:
         self.done.append(f"master key {name}")
 
     async def _limit(self, bucket: str, files: Mapping[str, str]) -> list[UnsupportedSetting]:
-        wanted = quota_in(files)
+        wanted = parse_quota(files)
         if wanted.size_bytes and wanted != quota_of(self._draft.buckets[bucket].settings):
             if not self._options.quotas:
                 raise AuthError(

@@ -73,7 +73,7 @@ def parse_cors_rules(document: Element) -> tuple[Rule, ...]:
 
 
 def _rule(element: Element) -> Rule:
-    methods = grammar.texts(element, "AllowedMethod")
+    methods = grammar.child_texts(element, "AllowedMethod")
     for method in methods:
         if method not in METHODS:
             raise CodedError(
@@ -81,20 +81,22 @@ def _rule(element: Element) -> Rule:
                 "Found unsupported HTTP method in CORS config. Unsupported method is "
                 + method[:100],
             )
-    origins, headers = (grammar.texts(element, f"Allowed{name}") for name in ("Origin", "Header"))
+    origins, headers = (
+        grammar.child_texts(element, f"Allowed{name}") for name in ("Origin", "Header")
+    )
     for pattern in (*origins, *headers):
         if pattern.count("*") > 1:
             raise CodedError(
                 "InvalidRequest", f'"{pattern[:100]}" can not have more than one wildcard.'
             )
-    age = grammar.text(element, "MaxAgeSeconds").strip()
+    age = grammar.child_text(element, "MaxAgeSeconds").strip()
     if age and not (age.isascii() and age.isdigit() and len(age) < 10):
         raise xml_bodies.malformed("MaxAgeSeconds must be a non-negative integer")
     return Rule(
         origins=tuple(origins),
         methods=tuple(methods),
         headers=tuple(header.lower() for header in headers),
-        exposed=tuple(grammar.texts(element, "ExposeHeader")),
+        exposed=tuple(grammar.child_texts(element, "ExposeHeader")),
         max_age_s=age,
     )
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from iam.errors import AuthError
 from node import errors as node_errors
 from node.http.asgi import Headers
-from node.xml_writer import element, fields, legal
+from node.xml_writer import element, fields, replace_illegal_characters
 
 _SERVER = (b"Server", b"Holdfast")
 _XML = (b"Content-Type", b"application/xml")
@@ -200,9 +200,9 @@ def retry_headers(seconds: int) -> list[tuple[bytes, bytes]]:
     return [(b"Retry-After", b"%d" % seconds), (b"x-amz-retry-after", b"%d" % (seconds * 1000))]
 
 
-def control_document(fault: ErrorResponse, *, request_id: str, host_id: str) -> bytes:
+def s3_control_error_document(fault: ErrorResponse, *, request_id: str, host_id: str) -> bytes:
     """Returns an S3 Control error document, which nests the error one level deeper."""
-    error = fields(Code=fault.code, Message=legal(fault.message))
+    error = fields(Code=fault.code, Message=replace_illegal_characters(fault.message))
     content = fields(Error=error, RequestId=request_id, HostId=host_id)
     return element("ErrorResponse", content).encode()
 
@@ -211,13 +211,17 @@ def error_document(fault: ErrorResponse, *, resource: str, request_id: str, host
     """Returns an S3 error document. Code and Message come before the details."""
     return element(
         "Error",
-        fields(Code=fault.code, Message=legal(fault.message)),
-        [element(name, legal(text)) for name, text in fault.details.items() if name.isidentifier()],
-        fields(Resource=legal(resource), RequestId=request_id, HostId=host_id),
+        fields(Code=fault.code, Message=replace_illegal_characters(fault.message)),
+        [
+            element(name, replace_illegal_characters(text))
+            for name, text in fault.details.items()
+            if name.isidentifier()
+        ],
+        fields(Resource=replace_illegal_characters(resource), RequestId=request_id, HostId=host_id),
     ).encode()
 
 
-def refusal(error: node_errors.HoldfastError) -> tuple[int, Headers, bytes]:
+def bad_request_response(error: node_errors.HoldfastError) -> tuple[int, Headers, bytes]:
     """Implements `node.http.asgi.Refusal`: returns the response to an unparsable request."""
     fault = translate(error)
     headers = [_SERVER, _XML, *retry_headers(fault.retry_after_s)]

@@ -152,7 +152,7 @@ class UnsupportedSetting:
         return f"{self.title}: {self.reason}"
 
 
-def loss(setting: SettingKind, reason: object) -> UnsupportedSetting:
+def unsupported_setting(setting: SettingKind, reason: object) -> UnsupportedSetting:
     return UnsupportedSetting(setting.name, setting.title, str(reason))
 
 
@@ -163,11 +163,11 @@ def parse(data: bytes) -> Element:
     except (ParseError, ValueError):  # ValueError: entities, or an unknown encoding
         raise xml_bodies.malformed("the document is not well-formed XML") from None
     for element in root.iter():
-        element.tag = xml_bodies.local(element.tag)
+        element.tag = xml_bodies.local_name(element.tag)
     return root
 
 
-def configures(setting: SettingKind, root: Element) -> bool:
+def has_settings(setting: SettingKind, root: Element) -> bool:
     """Returns whether the document sets anything. Servers also answer with empty documents."""
     if setting is ACL:
         # Garage names no owner, and lists the permissions of its access keys as grants.
@@ -187,7 +187,7 @@ def configures(setting: SettingKind, root: Element) -> bool:
 async def apply(setting: SettingKind, root: Element, put: Put) -> list[UnsupportedSetting]:
     """Applies as much of an XML document as possible and returns the rest. Raises AuthError."""
     if not setting.operation:
-        return [loss(setting, "must be configured again on this cluster")]
+        return [unsupported_setting(setting, "must be configured again on this cluster")]
     try:
         if setting is VERSIONING:
             return await _apply_versioning(root, put)
@@ -197,7 +197,7 @@ async def apply(setting: SettingKind, root: Element, put: Put) -> list[Unsupport
             _map_key(root)
         await put(setting.operation, _text(setting, list(root)))
     except (ClientError, InvalidName) as error:
-        return [loss(setting, error)]
+        return [unsupported_setting(setting, error)]
     return []
 
 
@@ -213,8 +213,8 @@ async def apply_policy(
         if text:
             await put(POLICY.operation, text)
     except (ClientError, MalformedPolicy, NodesTooOld) as error:
-        return [loss(POLICY, error)]
-    return [loss(POLICY, line) for line in lost]
+        return [unsupported_setting(POLICY, error)]
+    return [unsupported_setting(POLICY, line) for line in lost]
 
 
 async def _apply_versioning(root: Element, put: Put) -> list[UnsupportedSetting]:
@@ -254,12 +254,14 @@ async def _apply_rules(setting: SettingKind, root: Element, put: Put) -> list[Un
             kept.append(rule)
         except ClientError as error:
             name = rule.findtext("ID") or rule.findtext("Id") or number
-            losses.append(loss(setting, f"rule {name}: {error}"))
+            losses.append(unsupported_setting(setting, f"rule {name}: {error}"))
     if kept:
         try:
             await put(setting.operation, _text(setting, kept))
         except ClientError as error:
-            losses.append(loss(setting, f"only the last valid rule is kept: {error}"))
+            losses.append(
+                unsupported_setting(setting, f"only the last valid rule is kept: {error}")
+            )
     return losses
 
 
@@ -274,4 +276,4 @@ def _map_key(root: Element) -> None:
 def _text(setting: SettingKind, children: list[Element]) -> bytes:
     root = Element(setting.root)
     root.extend(children)
-    return grammar.text_of(root).encode()
+    return grammar.serialize(root).encode()

@@ -288,7 +288,9 @@ class LocalS3Client:
         source = await self._do(reading, head_record)
         request = self._request("CopyObject", scope, caller, bucket, key, deadline=deadline)
         request.headers.pop("content-type", None)  # the type of the console's own request
-        request.headers |= await rewrite_in_place.headers_for(request, source, version, edit)
+        request.headers |= await rewrite_in_place.copy_request_headers(
+            request, source, version, edit
+        )
 
         async def copy(request: Request) -> None:
             if not accept_standard_class:

@@ -50,7 +50,7 @@ from node.s3.messages.body import open_body
 from node.s3.messages.codec import text_header
 from node.s3.messages.headers import CHECKSUM_HEADERS, checksum_algorithm
 from node.s3.responder import XML, Responder
-from node.s3.routing import Router, is_control
+from node.s3.routing import Router, is_s3_control
 from node.s3.types import BodyKind, Operation, Reply, Request, Services
 
 SLOW_REQUEST_S = 3.0  # slower requests are logged even if they succeed
@@ -356,8 +356,8 @@ class S3Pipeline:
         if fault.code == "NoSuchBucket" or "Region" in details:
             headers.append((b"x-amz-bucket-region", self._services.region.encode("latin-1")))
         body = b""
-        if is_control(request):
-            body = errors.control_document(
+        if is_s3_control(request):
+            body = errors.s3_control_error_document(
                 fault, request_id=request.request_id, host_id=self._services.host_id
             )
         elif fault.status != 304 and request.method != "HEAD":

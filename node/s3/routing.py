@@ -44,12 +44,12 @@ _CONTROL = b"/v20180820/"
 _TAGS = f"{_CONTROL.decode()}tags/arn:aws:s3:::"
 
 
-def is_control(request: Request) -> bool:
+def is_s3_control(request: Request) -> bool:
     """Returns whether the request is for S3 Control, the account-level API that shares this endpoint."""
     return request.raw_path.startswith(_CONTROL) and "x-amz-account-id" in request.headers
 
 
-def virtual_bucket(host: str, domain: str) -> str:
+def virtual_hosted_bucket(host: str, domain: str) -> str:
     """Returns the bucket in a virtual-hosted Host header, or "" for a path-style request."""
     if not domain:
         return ""
@@ -139,9 +139,11 @@ class Router:
         """Sets the request's bucket, key, query and headers, and returns its operation. Raises ClientError."""
         request.headers = header_map(request.header_list)
         request.host = request.headers.get("host", "")
-        if self._website_domain and (site := virtual_bucket(request.host, self._website_domain)):
+        if self._website_domain and (
+            site := virtual_hosted_bucket(request.host, self._website_domain)
+        ):
             return self._page(site, request)
-        if "x-amz-account-id" in request.headers and is_control(request):
+        if "x-amz-account-id" in request.headers and is_s3_control(request):
             return self._control(request)
         self._split_path(request)
         invalid: Mapping[str, CodedError] = {}
@@ -198,7 +200,7 @@ class Router:
 
     def _split_path(self, request: Request) -> None:
         raw = _rooted(request.raw_path)
-        bucket = self._domain and virtual_bucket(request.host, self._domain)
+        bucket = self._domain and virtual_hosted_bucket(request.host, self._domain)
         if bucket:
             request.virtual_host = True
             request.bucket = bucket

@@ -15,7 +15,7 @@ from node.identity.service import Identity
 from node.model.buckets import BucketInfo
 from node.model.objects import ObjectReader
 from node.objects.store import ObjectStore
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 from node.s3.bucket_rules import BucketRules
 from node.s3.messages.codec import NAMESPACE
 from node.xml_writer import Content, Xml, element

@@ -44,7 +44,7 @@ class Redirect:
         elif self.prefix is not None:
             target = _target(self.prefix, key[len(matched) :])
         else:
-            target = path_of(key)
+            target = url_path(key)
         if not self.host and not self.protocol:
             return target
         scheme = f"{self.protocol}:" if self.protocol else ""
@@ -75,7 +75,7 @@ class WebsiteConfig:
         return next(fits, None)
 
 
-def path_of(key: str) -> str:
+def url_path(key: str) -> str:
     """Returns a key as a URL path. A leading slash is escaped, so that the path cannot name another host."""
     path = codec.percent_encode(key)
     return f"/%2F{path[1:]}" if path.startswith("/") else f"/{path}"
@@ -88,20 +88,20 @@ def _target(replacement: str, rest: str) -> str:
     """
     start = re.search("[?#]", replacement)
     if start is None:
-        return path_of(replacement + rest)
+        return url_path(replacement + rest)
     path, tail = replacement[: start.start()], replacement[start.start() :]
-    return path_of(path) + quote(tail, safe="!#$%&'()*+,/:;=?@") + codec.percent_encode(rest)
+    return url_path(path) + quote(tail, safe="!#$%&'()*+,/:;=?@") + codec.percent_encode(rest)
 
 
 @lru_cache(maxsize=256)
-def site_of(text: str) -> WebsiteConfig:
+def parse_website(text: str) -> WebsiteConfig:
     """Parses a stored configuration."""
     return validate_website(xml_bodies.parse(text.encode(), "WebsiteConfiguration"))
 
 
 def validate_website(document: Element) -> WebsiteConfig:
     """Validates a document that matches GRAMMAR and returns its site. Raises InvalidArgument or InvalidRequest."""
-    parts = {xml_bodies.local(part.tag): part for part in document}
+    parts = {xml_bodies.local_name(part.tag): part for part in document}
     everything = parts.get("RedirectAllRequestsTo")
     if everything is not None:
         if len(parts) > 1:
@@ -109,12 +109,12 @@ def validate_website(document: Element) -> WebsiteConfig:
         return WebsiteConfig(everything=_redirect(everything))
     if "IndexDocument" not in parts:
         raise _wrong("A value for IndexDocument Suffix must be provided")
-    index = grammar.text(parts["IndexDocument"], "Suffix")
+    index = grammar.child_text(parts["IndexDocument"], "Suffix")
     if not index or "/" in index:
         raise _wrong("The IndexDocument Suffix is not well formed")
     error_key = ""
     if "ErrorDocument" in parts:
-        error_key = grammar.text(parts["ErrorDocument"], "Key")
+        error_key = grammar.child_text(parts["ErrorDocument"], "Key")
         if not error_key:
             raise _wrong("The ErrorDocument Key is not well formed")
     rules = tuple(_rule(rule) for rule in parts.get("RoutingRules", ()))
@@ -126,8 +126,8 @@ def validate_website(document: Element) -> WebsiteConfig:
 def _rule(element: Element) -> Rule:
     prefix, error = "", 0
     for condition in xml_bodies.children(element, "Condition"):
-        prefix = grammar.text(condition, "KeyPrefixEquals")
-        text = grammar.text(condition, "HttpErrorCodeReturnedEquals").strip()
+        prefix = grammar.child_text(condition, "KeyPrefixEquals")
+        text = grammar.child_text(condition, "HttpErrorCodeReturnedEquals").strip()
         if text and not re.fullmatch("[45][0-9][0-9]", text):
             raise _wrong("HttpErrorCodeReturnedEquals must be an HTTP error, 4XX or 5XX")
         if not text and not prefix:
@@ -138,7 +138,7 @@ def _rule(element: Element) -> Rule:
 
 
 def _redirect(element: Element) -> Redirect:
-    values = {xml_bodies.local(child.tag): child.text or "" for child in element}
+    values = {xml_bodies.local_name(child.tag): child.text or "" for child in element}
     host, protocol = values.get("HostName", ""), values.get("Protocol", "")
     status = values.get("HttpRedirectCode", "301").strip()
     if not values:

@@ -29,7 +29,7 @@ from node.protocol import drive_ops
 from node.protocol.record import Part
 from node.quorum.erasure_sets import Cluster, SetView
 from node.runtime.arena import Arena, Slab, SlabQuota
-from node.runtime.ports import Cpu, Rng
+from node.runtime.interfaces import Cpu, Rng
 from node.shards import stripes
 from node.shards.staging import ShardAssignment, ShardWriters, Stripe
 

@@ -42,7 +42,7 @@ class PartSlice:
     end: int
 
 
-def slices(record: Record, start: int, end: int) -> list[PartSlice]:
+def part_slices(record: Record, start: int, end: int) -> list[PartSlice]:
     """Returns the slices of parts that make up bytes [start, end) of the object."""
     found, origin = [], 0
     for part in record.parts:
@@ -124,7 +124,7 @@ class ShardedObjectReader:
         """Yields the data. Read-only views may be kept; writable ones point into shared buffers and must be copied."""
         self._credit = credit or self._credit
         clock = self._sources.cluster.clock
-        pieces = slices(self.record, self.start, self.end)
+        pieces = part_slices(self.record, self.start, self.end)
         data_ids = [piece.part.data_id for piece in pieces]
         self._end = self._sources.active_reads.begin(self._found.view, data_ids)
         try:

@@ -19,7 +19,7 @@ from node.limits import BUFFER_WAIT_S, SHARD_WRITER_LAG_S, STRIPES_IN_FLIGHT, SY
 from node.protocol import drive_ops
 from node.quorum import messages
 from node.runtime.arena import PAGE_BYTES, Arena, Slab, SlabQuota
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 from node.shards.stripes import stripes_per_batch
 
 _SKIPPED = drive_ops.Failed(drive_ops.DriveFault.BAD_REQUEST, "row has no drive on this node")

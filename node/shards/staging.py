@@ -26,7 +26,7 @@ from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.fan_out import FanOut
-from node.quorum.latencies import RequestKind
+from node.quorum.latency_tracker import RequestKind
 from node.rpc.transfer import Upload
 from node.runtime.arena import Arena, Slab
 from node.shards.receiver import ShardReceiver

@@ -21,9 +21,9 @@ from node.limits import BUFFER_WAIT_S, PEER_FRAME_BYTES, STRIPE_BATCH, TRANSFER_
 from node.protocol import drive_ops
 from node.quorum import messages
 from node.quorum.erasure_sets import Cluster
-from node.quorum.latencies import RequestKind
+from node.quorum.latency_tracker import RequestKind
 from node.runtime.arena import Arena, Slab, SlabQuota
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 from node.shards.active_reads import ActiveReads
 from node.shards.stripes import stripes_per_batch
 

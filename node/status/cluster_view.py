@@ -37,7 +37,7 @@ from node.status.reports import (
 from node.status.safe_shutdown import GetReadiness, NodeReadiness, Shutdown
 
 if TYPE_CHECKING:
-    from node.status.ports import Engine, Node
+    from node.status.interfaces import Engine, Node
 
 _standing = msgspec.msgpack.Decoder(NodeReadiness)
 
@@ -166,7 +166,7 @@ class ClusterView:
     async def key_step(
         self, wanted: models.KeyScanRequest, *, rewrap: bool, deadline: float
     ) -> models.KeyScanResult:
-        return await encryption_status.key_step(
+        return await encryption_status.scan_key_versions(
             self._engine(), wanted, rewrap=rewrap, deadline=deadline
         )
 
@@ -209,7 +209,7 @@ class ClusterView:
         if node == self._node.settings.node:
             await self._exchange.accept(path, rebuild=rebuild)
             return
-        node_logs.check_name(self._node, node)
+        node_logs.check_node_name(self._node, node)
         await self._exchange.send(node, AcceptDrive(path, rebuild), deadline=deadline)
 
     # ---- pools ----------------------------------------------------------------------------------
@@ -225,9 +225,9 @@ class ClusterView:
             feature_level=min(
                 [node.settings.feature_level, *(p.versions.get(LEVEL, OLDEST) for p in peers)]
             ),
-            change=pool_status.change(cluster),
+            change=pool_status.pool_change_phase(cluster),
             awaited=engine.pools.awaited if engine else (),
-            move=pool_status.move(self._exchange.online_reports())
+            move=pool_status.rebalance_progress(self._exchange.online_reports())
             if cluster and cluster.former_weights
             else None,
         )
@@ -288,7 +288,9 @@ class ClusterView:
         return await node_logs.trace(self._node, self._exchange, node, request, deadline=deadline)
 
     async def diagnosis(self, node: str, *, deadline: float) -> models.SupportBundle:
-        return await node_logs.diagnose(self._node, self._exchange, node, deadline=deadline)
+        return await node_logs.fetch_support_bundle(
+            self._node, self._exchange, node, deadline=deadline
+        )
 
     async def history(self, node: str, *, coarse: bool, deadline: float) -> models.History:
         return await history_status.history(

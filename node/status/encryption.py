@@ -12,7 +12,7 @@ from node.model.encryption import VAULT_PREFIX
 from node.object_jobs.rewrap import RewrapCursor, Rewrapper
 
 if TYPE_CHECKING:
-    from node.status.ports import Engine
+    from node.status.interfaces import Engine
 
 
 async def vault_keys(engine: Engine) -> models.VaultKeys:
@@ -24,7 +24,7 @@ async def vault_keys(engine: Engine) -> models.VaultKeys:
         return models.VaultKeys(configured=True, problem=str(error))
 
 
-async def key_step(
+async def scan_key_versions(
     engine: Engine, wanted: models.KeyScanRequest, *, rewrap: bool, deadline: float
 ) -> models.KeyScanResult:
     if not wanted.name.startswith(VAULT_PREFIX):

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from node.observe.health import SetLayout, Snapshot
 
 if TYPE_CHECKING:
-    from node.status.ports import Node
+    from node.status.interfaces import Node
 
 
 def snapshot(node: Node) -> Snapshot:

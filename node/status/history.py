@@ -14,13 +14,13 @@ from node.observe.metric_types import CALL_BOUNDS_S, REQUEST_BOUNDS_S
 from node.observe.samples import quantile
 from node.quorum.fan_out import FanOut
 from node.rpc.methods import Method
-from node.status.node_logs import check_name
+from node.status.node_logs import check_node_name
 from node.status.reports import ReadHistory, StatusExchange
 
 HISTORY_ASK_S = 1.5  # how long a chart waits for the other nodes
 
 if TYPE_CHECKING:
-    from node.status.ports import Node
+    from node.status.interfaces import Node
 
 _page = msgspec.msgpack.Decoder(HistoryPage)
 
@@ -31,7 +31,7 @@ async def history(
     """Returns the metrics of the node `only`, or of all nodes. Does not wait for offline or unresponsive nodes."""
     me, request = node.settings.node, ReadHistory(coarse)
     if only:
-        check_name(node, only)
+        check_node_name(node, only)
     wanted = (only,) if only else tuple(dict.fromkeys((me, *node.settings.node_names)))
     alive = node.membership.alive()
     payload = msgspec.msgpack.encode(request)

@@ -16,7 +16,7 @@ from node.quorum.erasure_sets import DRIVES_ONLINE, Cluster
 from node.status.reports import DriveReport, NodeReport
 
 if TYPE_CHECKING:
-    from node.status.ports import Node
+    from node.status.interfaces import Node
 
 _BREAKERS: dict[BreakerState, models.BreakerName] = {
     BreakerState.CLOSED: "closed",

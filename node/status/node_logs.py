@@ -13,7 +13,7 @@ from node.status.reports import AdminRequest, LogPage, ReadLog, ReadTrace, Statu
 from node.status.support_bundle import GetSupportBundle, SupportBundle
 
 if TYPE_CHECKING:
-    from node.status.ports import Node
+    from node.status.interfaces import Node
 
 _log = msgspec.msgpack.Decoder(LogPage)
 _trace = msgspec.msgpack.Decoder(TracePage)
@@ -58,7 +58,7 @@ async def trace(
     return models.Trace(node=name, requests=requests, next_after=page.next_after)
 
 
-async def diagnose(
+async def fetch_support_bundle(
     node: Node, exchange: StatusExchange, name: str, *, deadline: float
 ) -> models.SupportBundle:
     """Returns the support bundle of the node `name`."""
@@ -75,14 +75,14 @@ async def call_node(
     node: Node, exchange: StatusExchange, name: str, request: AdminRequest, deadline: float
 ) -> bytes:
     """Returns the encoded response of the node `name`. Raises Unavailable, naming that node, if there is none."""
-    check_name(node, name)
+    check_node_name(node, name)
     try:
         return await exchange.send(name, request, deadline=deadline)
     except Unavailable as error:
         raise Unavailable(f"{name} is not responding: {error}") from error
 
 
-def check_name(node: Node, name: str) -> None:
+def check_node_name(node: Node, name: str) -> None:
     """Raises ClientError unless `name` is a configured node."""
     names = node.settings.node_names
     if name not in names:

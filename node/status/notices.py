@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 from node.cluster.membership import PeerStatus
 from node.cluster.pools import LISTED
-from node.drives.startup_classification import replacements
+from node.drives.startup_classification import node_replacements
 
 if TYPE_CHECKING:
-    from node.status.ports import Node
+    from node.status.interfaces import Node
 
 
 def notices(
@@ -22,7 +22,7 @@ def notices(
         found += [
             f"{new} is configured instead of {old}: start it, set the same HOLDFAST_VOLUMES "
             f"on every node, and run `holdfast node replace {old} {new}`"
-            for old, new in replacements(node.settings, node.bootstrap.cluster)
+            for old, new in node_replacements(node.settings, node.bootstrap.cluster)
         ]
     found += node.metrics.notices()
     found += _vault(node)

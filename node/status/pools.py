@@ -49,7 +49,7 @@ def pools(
     return tuple(found)
 
 
-def change(cluster: Format | None) -> models.ChangeName:
+def pool_change_phase(cluster: Format | None) -> models.ChangeName:
     if cluster is None or not cluster.is_changing:
         return ""
     return "moving" if cluster.former_weights else "starting"
@@ -75,7 +75,7 @@ def _capacity(
     }
 
 
-def move(reports: Mapping[str, NodeReport]) -> models.RebalanceProgress:
+def rebalance_progress(reports: Mapping[str, NodeReport]) -> models.RebalanceProgress:
     """Returns the combined rebalancing progress of the nodes, each of which moves the keys of its erasure sets."""
     every = [(node, each.move) for node, each in reports.items()]
     left, rate = sum(m.keys_left for _, m in every), sum(m.rate for _, m in every)

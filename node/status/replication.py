@@ -9,7 +9,7 @@ from node.errors import CodedError
 from node.model.replication import LATE, REPLICATION, stored_rules
 
 if TYPE_CHECKING:
-    from node.status.ports import Engine
+    from node.status.interfaces import Engine
 
 
 async def replication(

@@ -32,7 +32,7 @@ from node.status.safe_shutdown import GetReadiness, Shutdown
 from node.status.support_bundle import GetSupportBundle
 
 if TYPE_CHECKING:
-    from node.status.ports import Node
+    from node.status.interfaces import Node
 
 
 class DriveReport(msgspec.Struct, array_like=True, frozen=True):

@@ -19,7 +19,7 @@ from node.quorum.fan_out import FanOut
 from node.rpc.methods import Method
 
 if TYPE_CHECKING:
-    from node.status.ports import Engine, Node
+    from node.status.interfaces import Engine, Node
 
 NEEDED = "NodeNeeded"
 _LOCK = "cluster/departure"

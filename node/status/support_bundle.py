@@ -23,7 +23,7 @@ from node.limits import RECENT_LOG_LINES
 from node.observe.log import HIDDEN, recent
 
 if TYPE_CHECKING:
-    from node.status.ports import Node
+    from node.status.interfaces import Node
 
 _SHORTEST = 6  # shorter URL parts are not secret and would match ordinary text
 

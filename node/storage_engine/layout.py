@@ -14,7 +14,7 @@ from node.config.drive_reserve import DriveReserve
 from node.limits import DRIVE_MESSAGE_BYTES
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from node.storage_engine.faults import DriveError, of_os_error
+from node.storage_engine.errors import DriveError, from_os_error
 
 DRIVE_FULL_S = 60.0  # a drive is reported as full for this long after refusing data
 # Below this much space above the reserve, files are deleted without delay.
@@ -69,7 +69,7 @@ def check_version(data: bytes) -> None:
 def retire(path: str) -> None:
     """Moves all Holdfast data into RETIRED, leaving an empty drive. Safe to repeat after a crash."""
     aside = os.path.join(path, RETIRED)
-    drop_retired(path, math.inf)
+    quarantine_retired(path, math.inf)
     try:
         if os.path.exists(os.path.join(aside, FORMAT_NAME)):
             raise DriveError(
@@ -85,7 +85,7 @@ def retire(path: str) -> None:
                 sync_directory(path)
         sync_directory(aside)
     except OSError as error:
-        raise of_os_error(error, "moving the old content aside", writing=True) from error
+        raise from_os_error(error, "moving the old content aside", writing=True) from error
 
 
 def awaits_new_drive(path: str) -> bool:
@@ -107,7 +107,7 @@ def mark_retired_obsolete(path: str) -> None:
         )
 
 
-def drop_retired(path: str, before_s: float) -> None:
+def quarantine_retired(path: str, before_s: float) -> None:
     """Moves retired data that was spent before `before_s` to quarantine, which is purged after a day."""
     aside = os.path.join(path, RETIRED)
     with contextlib.suppress(OSError):  # there is none, or it is not spent
@@ -115,7 +115,7 @@ def drop_retired(path: str, before_s: float) -> None:
             os.rename(aside, os.path.join(path, QUARANTINE, f"{RETIRED}-{int(1000 * time.time())}"))
 
 
-def is_formed(data: bytes) -> bool:
+def is_bootstrapped(data: bytes) -> bool:
     """Returns whether the cluster's bootstrap has finished, in which case an empty drive needs a rebuild."""
     try:
         return msgspec.json.decode(data, type=_Format).state == "formed"
@@ -139,7 +139,7 @@ def read_format(path: str) -> bytes:
                 raise DriveError(DriveFault.FOREIGN, f"found {name} but no {FORMAT_NAME}") from None
             return b""
     except OSError as error:
-        raise of_os_error(error, "reading the directory", writing=False) from error
+        raise from_os_error(error, "reading the directory", writing=False) from error
 
 
 def write_format(path: str, data: bytes) -> None:
@@ -157,7 +157,7 @@ def _write_atomically(path: str, name: str, data: bytes) -> None:
         os.replace(temporary, os.path.join(path, name))
         sync_directory(path)
     except OSError as error:
-        raise of_os_error(error, f"writing {name}", writing=True) from error
+        raise from_os_error(error, f"writing {name}", writing=True) from error
 
 
 class IdentityCopy:
@@ -175,7 +175,7 @@ class IdentityCopy:
         except FileNotFoundError:
             return drive_ops.Blob(b"")
         except OSError as error:
-            raise of_os_error(error, f"reading {IDENTITY_NAME}", writing=False) from error
+            raise from_os_error(error, f"reading {IDENTITY_NAME}", writing=False) from error
 
     def write(self, op: drive_ops.IdentityWrite, space: FreeSpace) -> drive_ops.Done:
         """Replaces the copy atomically and durably."""
@@ -204,7 +204,7 @@ def make_directories(path: str) -> None:
             sync_directory(shards)
         sync_directory(path)
     except OSError as error:
-        raise of_os_error(error, "creating directories", writing=True) from error
+        raise from_os_error(error, "creating directories", writing=True) from error
 
 
 def sync_directory(path: str) -> None:
@@ -232,7 +232,7 @@ def probe(path: str) -> float:
         finally:
             os.close(descriptor)
     except OSError as error:
-        raise of_os_error(error, "drive health check", writing=True) from error
+        raise from_os_error(error, "drive health check", writing=True) from error
     if back != content:
         raise DriveError(
             DriveFault.IO,
@@ -261,7 +261,7 @@ class FreeSpace:
         try:
             stat = os.statvfs(self._path)
         except OSError as error:
-            raise of_os_error(error, "statvfs", writing=False) from error
+            raise from_os_error(error, "statvfs", writing=False) from error
         self.total_bytes = stat.f_blocks * stat.f_frsize
         self._free = stat.f_bavail * stat.f_frsize
         self.reserve_bytes = self._reserve.of(self.total_bytes)

@@ -25,7 +25,7 @@ from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.catalog.syncer import Encoded
 from node.storage_engine.catalog.watermarks import accept_rollback
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 from node.storage_engine.message_reader import HEAD, Message, MessageReader
 from node.storage_engine.store import DriveOptions, ReplyChannel, Store
 
@@ -183,8 +183,8 @@ class Server:
                 self._arena,
                 self._replies,
                 self._ack_record,
-                new_cluster=not layout.is_formed(data),
-                fresh=fresh or not layout.is_formed(data),
+                new_cluster=not layout.is_bootstrapped(data),
+                fresh=fresh or not layout.is_bootstrapped(data),
             )
         except DriveError as error:
             self._closed = error

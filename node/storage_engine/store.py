@@ -29,7 +29,7 @@ from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
 from node.storage_engine.catalog.syncer import Encoded, Syncer
 from node.storage_engine.catalog.watermarks import WatermarkStore, rolled_back_error
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 from node.storage_engine.shards import direct_io, orphan_sweep
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
 from node.storage_engine.shards.files import ShardFiles
@@ -300,7 +300,7 @@ class Store:
         self._next_housekeeping = now + limits.DRIVE_HOUSEKEEPING_S
         for data_id in self.files.idle(limits.DRIVE_STAGE_IDLE_S):
             self.files.drop(data_id, lambda _: None)
-        layout.drop_retired(self._options.path, time.time() - DRIVE_RETIRED_KEEP_S)
+        layout.quarantine_retired(self._options.path, time.time() - DRIVE_RETIRED_KEEP_S)
         old = time.time() - limits.DRIVE_STAGED_KEEP_S
         for data_id, staged in list(self.catalog.staged.items()):
             if staged.since_s < old:
@@ -459,7 +459,12 @@ def _check_acknowledged_writes(engine: Engine, ack_record: AckRecord) -> None:
         DriveError
     ):  # persist the flag if possible, so that it survives a node restart
         engine.write(
-            {row_format.ROW_ROLLED_BACK: row_format.seal(row_format.ROW_ROLLED_BACK, b"")}, {}
+            {
+                row_format.ROW_ROLLED_BACK: row_format.append_checksum(
+                    row_format.ROW_ROLLED_BACK, b""
+                )
+            },
+            {},
         )
         engine.flush()
     raise rolled_back_error()

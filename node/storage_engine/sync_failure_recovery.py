@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 
 from node.storage_engine import layout
 from node.storage_engine.catalog import wal_truncation
-from node.storage_engine.faults import DriveError, of_os_error
+from node.storage_engine.errors import DriveError, from_os_error
 from node.storage_engine.shards.verify import check_blocks
 
 
@@ -28,7 +28,7 @@ def drop_cached(directory: str) -> None:
     except FileNotFoundError:
         return  # opening the catalog reports this
     except OSError as error:
-        raise of_os_error(error, "syncing the catalog again", writing=True) from error
+        raise from_os_error(error, "syncing the catalog again", writing=True) from error
 
 
 def _drop_cached(path: str) -> None:
@@ -57,6 +57,6 @@ def quarantine_corrupt(
             try:
                 os.rename(file, os.path.join(path, layout.QUARANTINE, os.path.basename(file)))
             except OSError as error:
-                raise of_os_error(error, "quarantining a shard file", writing=True) from error
+                raise from_os_error(error, "quarantining a shard file", writing=True) from error
             failed += 1
     return failed

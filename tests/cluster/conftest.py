@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from chaos.cluster import BUCKET, START_S, Cluster, keep_logs
-from chaos.environments import ClusterEnvironment, choose_environment, root_s3
+from chaos.cluster import BUCKET, START_S, Cluster, save_node_logs
+from chaos.environments import ClusterEnvironment, choose_environment, root_s3_client
 from chaos.observer import wait_for
 
 from .faulty_s3 import FaultyS3Server
@@ -71,11 +71,11 @@ def started(world: ClusterEnvironment, tmp: Path) -> Iterator[Cluster]:
         world.up()
         took_s = wait_for("all nodes accept writes", cluster.ready, START_S)
         REPORT.figure("start", "four nodes accept writes after", took_s)
-        with root_s3(world, 1) as s3:
+        with root_s3_client(world, 1) as s3:
             s3.expect("PUT", f"/{BUCKET}")
         yield cluster
     finally:
-        keep_logs(world)
+        save_node_logs(world)
         world.down()
 
 

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, Self
 from unittest import mock
 
 from node.cli import main
-from node.cli.dev import NODE_COMMAND, Credentials, plan_members, taken_ports
+from node.cli.dev import NODE_COMMAND, Credentials, plan_nodes, ports_in_use
 from tests.servers.process import ROOT, Servers, aws_client, request, until
 
 CREDENTIALS = Credentials(
@@ -31,7 +31,7 @@ def free_base_port(nodes: int) -> int:
             # A node's own ports are unbound while it is down, so the reservation is the unused last one of its ten.
             for node in range(nodes):
                 held.enter_context(socket.socket()).bind(("127.0.0.1", base + 10 * node + 9))
-            if not taken_ports(base, nodes):
+            if not ports_in_use(base, nodes):
                 _reservations.push(held.pop_all())
                 return base
     raise AssertionError("no free ports")
@@ -75,7 +75,7 @@ class DevCluster:
     ) -> None:
         self.servers = Servers()
         self.dir, self.credentials, self.settings = self.servers.dir, credentials, settings
-        self.members = plan_members(
+        self.members = plan_nodes(
             nodes=nodes * pools, drives=drives, directory=self.dir, base_port=free_base_port(nodes * pools),
             credentials=credentials, parity=None, durability="strict", environ={},
         )  # fmt: skip

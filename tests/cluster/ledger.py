@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from chaos.observer import samples
+from chaos.observer import parse_metric_samples
 
 from .dev_cluster import ROOT, DevCluster
 
@@ -31,7 +31,9 @@ class Ledger:
             return sum(
                 value
                 for node in self.nodes
-                for labels, value in samples(self.world.metrics(node), "holdfast_requests_total")
+                for labels, value in parse_metric_samples(
+                    self.world.metrics(node), "holdfast_requests_total"
+                )
                 if labels == {"operation": "PutObject", "status": "200"}
             )
 

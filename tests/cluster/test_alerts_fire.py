@@ -18,8 +18,8 @@ from typing import Any
 import pytest
 import yaml
 
-from chaos.cluster import Cluster, finish
-from chaos.environments import NODES, free_port, root_s3
+from chaos.cluster import Cluster, wait_for_client_result
+from chaos.environments import NODES, free_port, root_s3_client
 from chaos.http_client import Connection, TransportError
 from chaos.observer import wait_for
 from tests.servers.prometheus import shortened_rules
@@ -122,7 +122,7 @@ def test_alerts_fire_on_power_loss_and_clear_on_return(
     REPORT.details["alerts with two nodes off"] = sorted(prometheus.firing())
     for node in (3, 4):
         cluster.world.poweron(node)
-    finish(writer, stop_line="stop")
+    wait_for_client_result(writer, stop_line="stop")
     # The nodes themselves report a cascade for one minute, independently of the rules.
     remembered = {"CascadingFailureDetected"} if limit_s == 60 else set()
     took_s = wait_for("all clear", lambda: prometheus.firing() <= remembered, limit_s * 2)
@@ -132,7 +132,7 @@ def test_alerts_fire_on_power_loss_and_clear_on_return(
 def test_every_runbook_command_runs(cluster: Cluster) -> None:
     """Commands that do not apply to a healthy cluster of one pool without replication or Vault must be refused."""
     world, ran = cluster.world, set()
-    with root_s3(world, 1) as s3:
+    with root_s3_client(world, 1) as s3:
         s3.expect("PUT", "/photos")
     assert cluster.put(1, "runbook", 1) == 200
     settings = {

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from chaos.observer import samples
+from chaos.observer import parse_metric_samples
 
 from .dev_cluster import CREDENTIALS, ROOT, DevCluster
 from .report import REPORT
@@ -39,7 +39,7 @@ def losses(world: DevCluster, *nodes: int) -> Counter[str]:
     """Returns how often these nodes declared each peer offline."""
     found: Counter[str] = Counter()
     for node in nodes:
-        for labels, value in samples(world.metrics(node), "holdfast_peer_lost_total"):
+        for labels, value in parse_metric_samples(world.metrics(node), "holdfast_peer_lost_total"):
             found[f"{node} lost {labels['peer']}"] += int(value)
     return found
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from node.cli.client import AdminClient, ClientConfig, console_of
+from node.cli.client import AdminClient, ClientConfig, default_console_endpoint
 from node.cli.dev import Credentials
 from node.config.options import Secret
 
@@ -41,7 +41,7 @@ def key(world: DevCluster) -> tuple[str, str]:
     admin = AdminClient(
         ClientConfig(
             s3=world.s3_url(1),
-            console=console_of(world.s3_url(1)),
+            console=default_console_endpoint(world.s3_url(1)),
             user=CREDENTIALS.user,
             password=Secret(CREDENTIALS.password),
             region="us-east-1",

@@ -18,12 +18,12 @@ from typing import Any
 
 import pytest
 
-from chaos.cluster import BUCKET, REPAIR_S, Cluster, finish
-from chaos.environments import DRIVES, NODES, LabEnvironment, drive_process, root_s3
+from chaos.cluster import BUCKET, REPAIR_S, Cluster, wait_for_client_result
+from chaos.environments import DRIVES, NODES, LabEnvironment, find_drive_process, root_s3_client
 from chaos.http_client import TransportError
 from chaos.lab import Lab
 from chaos.ledger import value
-from chaos.observer import OPEN, samples, wait_for
+from chaos.observer import OPEN, parse_metric_samples, wait_for
 
 from .report import REPORT
 
@@ -68,7 +68,7 @@ def run_with_fault(
     ended = time.monotonic()
     heal()
     cluster.wait_for_writes(through)
-    figures: dict[str, Any] = finish(writer, stop_line="stop")
+    figures: dict[str, Any] = wait_for_client_result(writer, stop_line="stop")
     operations = figures.pop("operations")
     REPORT.details[f"fault {name}"] = figures | {"began": began, "ended": ended}
 
@@ -106,7 +106,7 @@ def test_client_fails_over_when_its_node_loses_power(cluster: Cluster, lab: Lab)
         if not off and time.monotonic() >= cut:
             # This write is in flight at the power cut, and leaves its lock and partial data behind.
             with (
-                root_s3(cluster.world, 4, timeout_s=0.05) as s3,
+                root_s3_client(cluster.world, 4, timeout_s=0.05) as s3,
                 contextlib.suppress(TransportError),
             ):
                 s3.call("PUT", f"/{BUCKET}/{key}", body=body)
@@ -160,7 +160,7 @@ def test_slow_link_fails_no_request_at_other_nodes(cluster: Cluster, lab: Lab) -
 
 
 def test_stopped_drive_process_fails_no_request(cluster: Cluster, lab: Lab) -> None:
-    pid = drive_process(lab.pids(2), lab.drives.path(2, 1))
+    pid = find_drive_process(lab.pids(2), lab.drives.path(2, 1))
     try:
         run_with_fault(
             cluster,
@@ -188,7 +188,7 @@ def test_drive_hung_in_the_kernel_fails_no_request(cluster: Cluster, lab: Lab) -
 def state_of(cluster: Cluster, lab: Lab, node: int, drive: int) -> float | None:
     """Returns the drive's `holdfast_drive_state` metric, which is 0 if it is online."""
     path = str(lab.drives.path(node, drive))
-    found = samples(cluster.observer.metrics(node), "holdfast_drive_state")
+    found = parse_metric_samples(cluster.observer.metrics(node), "holdfast_drive_state")
     return next((value for labels, value in found if labels.get("drive") == path), None)
 
 
@@ -383,13 +383,13 @@ def test_full_drives_refuse_writes_allow_deletes_and_corrupt_nothing(
         for drive in DRIVES:
             lab.drives.full(node, drive, leave=4 * MIB)
     time.sleep(5.0)  # duration of the fault
-    figures = finish(writer, stop_line="stop")
+    figures = wait_for_client_result(writer, stop_line="stop")
     assert figures["wrong"] == []
     odd = [f for f in figures["failures"] if not f["why"].startswith(("503", "507"))]
     assert figures["failed"] > 0 and not odd, odd[:3]
     assert cluster.put(1, "too-much", 1, 4 * MIB) in (503, 507)
     cluster.verify(list(NODES), "full")
-    with root_s3(cluster.world, 2) as s3:
+    with root_s3_client(cluster.world, 2) as s3:
         assert s3.call("DELETE", f"/{BUCKET}/at-the-cut").status == 204
         assert s3.call("DELETE", f"/{BUCKET}/too-much").status == 204
     for node in (3, 4):

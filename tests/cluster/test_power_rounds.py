@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from chaos.cluster import REPAIR_S, START_S, Cluster, finish
+from chaos.cluster import REPAIR_S, START_S, Cluster, wait_for_client_result
 from chaos.environments import NODES
 from chaos.observer import OPEN, wait_for
 
@@ -41,7 +41,7 @@ def one_round(cluster: Cluster, rng: random.Random, journal: str, count: int) ->
         world.poweron(node)
     ready_s = wait_for("all nodes accept writes", cluster.ready, START_S, since=returned)
     cluster.wait_for_writes(list(NODES))
-    figures = finish(writer, stop_line="stop")
+    figures = wait_for_client_result(writer, stop_line="stop")
     acknowledged = sum(figures["ok"].get(kind, 0) for kind in ("put", "delete"))
     assert acknowledged > 0 and figures["wrong"] == [], figures["wrong"]
     ends = [end for _, end, _, ok in figures["operations"] if ok]
@@ -102,7 +102,7 @@ def test_two_nodes_lose_power_simultaneously_under_load(cluster: Cluster) -> Non
     world.poweron(4)
     wait_for("all nodes accept writes", cluster.ready, START_S, since=returned)
     cluster.wait_for_writes(survivors)
-    figures = finish(writer, stop_line="stop")
+    figures = wait_for_client_result(writer, stop_line="stop")
     stall_s = max(end - start for start, end, _, _ in figures["operations"])
     REPORT.figure("6 pair", "longest request at the survivors", stall_s, limit=15)
     refused = [op for op in figures["failures"] if not op["why"].startswith("503")]

@@ -13,7 +13,7 @@ from functools import partial
 
 import pytest
 
-from chaos.cluster import REPAIR_S, START_S, Cluster, finish
+from chaos.cluster import REPAIR_S, START_S, Cluster, wait_for_client_result
 from chaos.environments import NODES
 from chaos.ledger import longest_gap, value
 from chaos.observer import CLOSED, OPEN, wait_for
@@ -120,7 +120,7 @@ def test_2_upload_through_a_survivor_completes(
     mark = process.stdout.readline()
     assert mark.startswith("mark 45"), mark
     cut = cluster.world.poweroff(4)
-    figures = finish(process, 1200)
+    figures = wait_for_client_result(process, 1200)
     REPORT.details[f"upload {size_mb} {how}"] = figures | {"cut": cut}
     assert figures["failure"] is None, figures
     assert cut < figures["end"], "the upload was over before the power went"
@@ -131,7 +131,9 @@ def test_2_upload_through_a_survivor_completes(
     assert gap_s <= 15
     for node in (1, 3):
         reader = "{}:{}".format(*cluster.world.s3(node))
-        back = finish(cluster.program("upload", "verify", *common, "--endpoint", reader), 1200)
+        back = wait_for_client_result(
+            cluster.program("upload", "verify", *common, "--endpoint", reader), 1200
+        )
         assert back == {"failure": None, "mib": size_mb, "wrong_mib": 0}
 
 
@@ -185,7 +187,7 @@ def test_4_small_requests_continue_and_two_nodes_off_refuse_writes(cluster: Clus
     cluster.wait_for_writes(survivors, 150)
     cut = world.poweroff(4)
     time.sleep(10)  # the outage
-    figures = finish(writer, stop_line="stop")
+    figures = wait_for_client_result(writer, stop_line="stop")
     operations = figures.pop("operations")
     REPORT.details["small requests"] = figures | {"cut": cut}
     ends = [end for _, end, _, ok in operations if ok]
@@ -253,7 +255,7 @@ def test_5_all_nodes_off_lose_nothing_acknowledged(cluster: Cluster) -> None:
     cluster.wait_for_writes(list(NODES), 250)
     world.poweroff(*NODES)
     time.sleep(2)  # the outage
-    figures = finish(writer, stop_line="stop")
+    figures = wait_for_client_result(writer, stop_line="stop")
     acknowledged = sum(1 for *_, ok in figures["operations"] if ok)
     assert acknowledged > 0 and figures["wrong"] == []
     returned = time.monotonic()

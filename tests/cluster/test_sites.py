@@ -11,7 +11,7 @@ from functools import partial
 
 import pytest
 
-from chaos.cluster import REPAIR_S, Cluster, finish
+from chaos.cluster import REPAIR_S, Cluster, wait_for_client_result
 from chaos.environments import LAB_NAME, NODES, LabEnvironment
 from chaos.lab import missing_requirement
 from chaos.ledger import value
@@ -44,7 +44,7 @@ def test_loss_of_a_remote_site_fails_no_request(cluster: Cluster) -> None:
     cluster.wait_for_writes([1, 2, 3])
     cut = cluster.world.poweroff(4)
     time.sleep(8)  # the outage
-    figures = finish(writer, stop_line="stop")
+    figures = wait_for_client_result(writer, stop_line="stop")
     operations = figures.pop("operations")
     assert min(end for _, end, *_ in operations) < cut < max(start for start, *_ in operations)
     stall_s = max(end - start for start, end, *_ in operations)

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.environments import descendants, workers
+from chaos.environments import find_worker_processes, process_tree
 
 from .dev_cluster import CREDENTIALS, DevCluster
 from .ledger import Ledger
@@ -47,7 +47,7 @@ def node(audit: Path) -> Iterator[DevCluster]:
 
 
 def worker_pids(world: DevCluster) -> list[int]:
-    return workers(descendants(world.processes[1].pid))
+    return find_worker_processes(process_tree(world.processes[1].pid))
 
 
 def all_workers_run(world: DevCluster, count: int = 3) -> bool:
@@ -150,7 +150,7 @@ def test_stop_drains_requests_and_kill_ends_all_processes(node: DevCluster) -> N
         client.sendall(b"abc")
         stopping = threading.Timer(0.5, client.sendall, [b"def"])
         stopping.start()
-        before = descendants(node.processes[1].pid)
+        before = process_tree(node.processes[1].pid)
         assert node.stop(1) == 0
         assert client.recv(100).startswith(b"HTTP/1.1 200")
         stopping.join()
@@ -158,7 +158,7 @@ def test_stop_drains_requests_and_kill_ends_all_processes(node: DevCluster) -> N
     node.start(1)
     node.wait_ready(1)
     assert node.client(1).get_object(Bucket="last", Key="words")["Body"].read() == b"abcdef"
-    every = descendants(node.processes[1].pid)
+    every = process_tree(node.processes[1].pid)
     node.kill(1)
     node.until(lambda: not any(map(alive, every)), "its processes to end", 20)
     node.start(1)

@@ -13,7 +13,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from node.model.objects import NewObject
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.conformance.one_node import OneNode, refused
 from tests.fakes.s3_server import HTTP
 

@@ -24,7 +24,7 @@ NO_RESERVE = DriveReserve(fraction=0.0, size_bytes=0)
 SETTINGS = DriveSettings(reserve=NO_RESERVE, unlink_after_s=0.0)
 LONG_S = 30.0  # only guards against hangs
 
-_attempts = ep.Attempts("test", 1)
+_attempts = ep.AttemptIdGenerator("test", 1)
 
 
 def new_epoch(number: int = 1) -> bytes:

@@ -19,7 +19,7 @@ from node.protocol.drive_ops import DriveFault
 from node.protocol.register import RepairTransition
 from node.storage_engine import layout
 from node.storage_engine.shards import files
-from node.storage_engine.shards.writeback import start_writing
+from node.storage_engine.shards.writeback import start_writeback
 from tests.contract.drive_harness import (
     NO_RESERVE,
     DriveHarness,
@@ -166,7 +166,7 @@ def test_large_file_is_written_back_incrementally(
 ) -> None:
     """The final sync has only a few MiB left to write, whatever the file size."""
     began: list[tuple[int, int]] = []
-    monkeypatch.setattr(files, "start_writing", lambda _fd, at, size: began.append((at, size)))
+    monkeypatch.setattr(files, "start_writeback", lambda _fd, at, size: began.append((at, size)))
     step, count = 3 * MIB, 20
     arena = mmap.mmap(-1, step)
     space = layout.FreeSpace(str(tmp_path), NO_RESERVE)
@@ -183,7 +183,7 @@ def test_large_file_is_written_back_incrementally(
     ]
     written = sum(size for _, size in began)
     assert count * step - DRIVE_WRITE_BEHIND_BYTES < written <= count * step
-    assert start_writing(os.open(os.devnull, os.O_RDONLY), 0, 1) is None, "errors are ignored"
+    assert start_writeback(os.open(os.devnull, os.O_RDONLY), 0, 1) is None, "errors are ignored"
 
 
 async def test_sync_rejects_a_size_mismatch(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from node.guard.policy import DRIVE_OPERATIONS
 from node.protocol import drive_ops
 from node.runtime.arena import Arena
 from node.runtime.drive_client import DriveProcess, DriveSettings
-from node.runtime.system import SystemClock, SystemRng
+from node.runtime.system_resources import SystemClock, SystemRng
 from tests.contract.drive_harness import DRIVE, FORMAT, NO_RESERVE
 from tests.fakes.waiting import until
 from tests.unit.test_drive_gate import Metrics

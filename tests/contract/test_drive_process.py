@@ -21,7 +21,7 @@ from node.protocol import record as rec
 from node.protocol.drive_ops import DriveFault
 from node.runtime.drive_client import DriveSettings
 from node.storage_engine.catalog.engine import Engine
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 from tests.contract.drive_harness import (
     DRIVE,
     FORMAT,

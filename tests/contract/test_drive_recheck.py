@@ -19,7 +19,7 @@ from node.storage_engine import layout, sync_failure_recovery
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import wal_truncation
 from node.storage_engine.catalog.engine import Engine
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 from node.storage_engine.server import HEAD, Server
 from node.storage_engine.store import DriveOptions
 from tests.contract.drive_harness import (

@@ -21,7 +21,7 @@ from node.limits import MIN_PART_BYTES
 from node.model.listings import CompletedPart
 from node.model.objects import BodyResult, ByteRange, Conditions, NewObject, ObjectReader
 from node.objects.store import ObjectStore
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import simulate
 
 Scenario = Callable[["Caller"], Awaitable[None]]

@@ -13,7 +13,7 @@ from node.errors import CodedError, TargetFailed
 from node.model.replication import REPLICA_HEADER
 from node.remote_s3.client import RemoteBucket
 from node.runtime.http_client import HttpClient
-from node.runtime.system import SystemClock
+from node.runtime.system_resources import SystemClock
 from tests.fakes.s3_server import (
     ROOT,
     ROOT_SECRET,

@@ -18,7 +18,7 @@ from node.peer_api.inbound import PeerContext
 from node.rpc.client import PeerClient
 from node.rpc.methods import Lane
 from node.runtime import grpc_wire
-from node.runtime.system import SystemClock
+from node.runtime.system_resources import SystemClock
 from tests.contract import wire_harness
 from tests.contract.wire_harness import CLOCK, RNG, Callee, listening, within
 from tests.fakes.waiting import until

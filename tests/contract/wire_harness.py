@@ -7,14 +7,14 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 
 from node.guard.guard import Guard
-from node.peer_api.inbound import Answer, Handler, Inbound, PeerContext
+from node.peer_api.inbound import Answer, Handler, PeerContext, PeerServer
 from node.rpc.auth import ClusterKeys, IncarnationTable
 from node.rpc.client import PeerClient
 from node.rpc.link import Identity
 from node.rpc.methods import LINK_LANES, Lane, Method
 from node.runtime.grpc_wire import GrpcConnection, GrpcServer, GrpcWire
-from node.runtime.ports import Wire
-from node.runtime.system import SystemClock, SystemRng
+from node.runtime.interfaces import Wire
+from node.runtime.system_resources import SystemClock, SystemRng
 from tests.fakes.waiting import until
 
 SECRET = b"a secret of the whole cluster"
@@ -38,7 +38,7 @@ class Callee:
     callers: tuple[str, ...] = ("caller:1",)
     roster: IncarnationTable = field(default_factory=IncarnationTable)
     name: str = ""
-    inbound: Inbound | None = None
+    inbound: PeerServer | None = None
     server: GrpcServer | None = None
 
     async def start(self, port: int = 0) -> None:
@@ -49,7 +49,7 @@ class Callee:
         self.server = GrpcServer(accept, no_beat)
         bound = await self.server.start("127.0.0.1", port)
         self.name = f"127.0.0.1:{bound}"
-        self.inbound = Inbound(
+        self.inbound = PeerServer(
             me=Identity(
                 node=self.name, incarnation=self.incarnation, keys=ClusterKeys(self.secret)
             ),

@@ -12,7 +12,7 @@ import random
 from collections.abc import Callable
 from typing import Protocol
 
-from node.drives.gate import operation_of
+from node.drives.gate import operation_name_from_tag
 from node.limits import DRIVE_LAZY_SYNC_S
 from node.protocol import drive_ops
 from tests.crash.points import Unsynced
@@ -56,7 +56,7 @@ class CrashDrive(MemoryDrive):
         return self.disk.engine.unsynced + len(self.stages)
 
     def _serve(self, frame: bytes, answered: Callable[[drive_ops.Reply], None]) -> None:
-        name = operation_of(frame[16:]) or "unknown"
+        name = operation_name_from_tag(frame[16:]) or "unknown"
         counted = name != "Check"  # the periodic health check is not part of any scenario
         if counted and not self.watch.before(name, name not in _READING):
             return

@@ -5,7 +5,7 @@ from __future__ import annotations
 from node.errors import NoSuchBucket
 from node.model.objects import Conditions, NewObject
 from node.protocol.record import replace
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.crash.scenario import (
     KEY,
     LARGE_NEW,

@@ -8,7 +8,7 @@ import pytest
 
 from node.errors import NoSuchKey, PreconditionFailed, Unavailable
 from node.model.objects import Conditions, NewObject
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, simulate
 from tests.sim.history import Kind as Did
 from tests.sim.history import Operation, Outcome, linearizable

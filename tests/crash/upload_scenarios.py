@@ -8,7 +8,7 @@ from collections.abc import Hashable
 from node.errors import NoSuchUpload
 from node.model.listings import CompletedPart
 from node.model.objects import NewObject
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.crash.scenario import (
     KEY,
     PART_BYTES,

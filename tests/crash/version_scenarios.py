@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 
 from node.model.objects import NewObject
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.crash.scenario import (
     KEY,
     LARGE_NEW,

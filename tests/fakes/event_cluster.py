@@ -13,7 +13,7 @@ from node.errors import HoldfastError
 from node.model.notifications import RequestOrigin, removal_event
 from node.model.objects import NewObject
 from node.protocol.record import Record
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff
 
 

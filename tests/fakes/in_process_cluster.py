@@ -39,8 +39,8 @@ from node.repair.redundancy_scan import RedundancyReport
 from node.rpc.methods import Method
 from node.runtime.arena import Arena
 from node.runtime.http_client import HttpResponse
-from node.runtime.ports import Clock
-from node.shards.bodies import BytesBody
+from node.runtime.interfaces import Clock
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.memory_drive import Disk, MemoryDrive
 from tests.fakes.virtual_time import LoopClock, SeededRng, run_virtual
 

@@ -11,7 +11,7 @@ from node.errors import QuorumLost
 from node.identity.service import Identity
 from node.model.buckets import BucketInfo
 from node.model.objects import ObjectReader
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 from tests.fakes.in_process_cluster import InProcessCluster
 
 

@@ -27,7 +27,7 @@ from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
 from node.storage_engine.shards.verify import scan_blocks
 

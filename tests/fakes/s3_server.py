@@ -29,9 +29,9 @@ from node.identity.openid import TokenVerifier
 from node.identity.service import Identity
 from node.observe.ring_buffers import RingBuffer, TracedRequest
 from node.runtime.http_client import fetch
-from node.runtime.system import SystemClock, SystemRng
+from node.runtime.system_resources import SystemClock, SystemRng
 from node.s3.app import S3App, create_app
-from node.s3.errors import refusal
+from node.s3.errors import bad_request_response
 from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.local_store import LocalStore
 from tests.fakes.response_schema import check_response
@@ -254,7 +254,7 @@ def log_into(events: list[dict[str, Any]]) -> Any:
 @contextmanager
 def listening(world: S3TestServer, tls: ssl.SSLContext | None = None) -> Iterator[S3TestServer]:
     """Serves `world` on a free loopback port from another thread, on uvloop as in production."""
-    server = HttpServer(world.app, "127.0.0.1", 0, refusal=refusal, tls=tls)
+    server = HttpServer(world.app, "127.0.0.1", 0, refusal=bad_request_response, tls=tls)
 
     async def start() -> None:
         world.store.start()

@@ -21,7 +21,7 @@ from node.migration.job import Task
 from node.model.objects import NewObject
 from node.model.replication import Replica, replica_annotations
 from node.runtime.http_client import HttpResponse
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.conformance.one_node import running
 from tests.contract.test_migration import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
 from tests.interop import comparer

@@ -12,7 +12,7 @@ from node.config.options import RemoteTargetConfig, Secret
 from node.migration.source_pages import SourcePages
 from node.remote_s3.client import RemoteBucket
 from node.runtime.http_client import HttpClient
-from node.runtime.system import SystemClock
+from node.runtime.system_resources import SystemClock
 from tests.interop.source_data import set_versioning
 from tests.servers import garage, minio, seaweedfs
 from tests.servers.process import Servers

@@ -21,7 +21,7 @@ from node.limits import (
 )
 from node.observe.metrics import Metrics
 from node.runtime.http_client import HttpClient, trust_store
-from node.runtime.system import SystemClock, SystemRng, ThreadCpu
+from node.runtime.system_resources import CpuThreadPool, SystemClock, SystemRng
 from tests.fakes.key_ring import PlainRing
 from tests.servers.process import until
 from tests.servers.vault import POLICY, Vault
@@ -53,7 +53,7 @@ class Process:
 
         engine = f"{address or vault.url}/v1/transit"
         client = TransitClient(
-            engine, str(vault.token_file), send, ThreadCpu(), self.clock, self.metrics.vault
+            engine, str(vault.token_file), send, CpuThreadPool(), self.clock, self.metrics.vault
         )
         self.keys = VaultKeys(PlainRing(), client, lambda _: True, self.clock, SystemRng())
         self.keeper = TokenRenewer(client, self.clock, self.metrics.vault, structlog.get_logger())

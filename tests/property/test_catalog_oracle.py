@@ -20,7 +20,7 @@ from node.protocol.register import Entry, Register
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.catalog.key_ops import KeyOps
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
 from tests.contract.drive_harness import NO_RESERVE
 
@@ -121,7 +121,7 @@ class Oracle:
             )
             for e in state.entries
         )
-        return drive_ops.KeyState(reg.highest_answered(state, self.floor), self.floor, entries)
+        return drive_ops.KeyState(reg.reported_epoch(state, self.floor), self.floor, entries)
 
 
 @st.composite

@@ -38,7 +38,7 @@ class Listing:
         self.catalog = Catalog(self.engine, bytes(range(16)), lambda: 0.0)
         self.keys = KeyOps(self.catalog, FreeSpace(str(root), NO_RESERVE))
         self.scans = ScanOps(self.catalog)
-        self.attempts = ep.Attempts("test", 1)
+        self.attempts = ep.AttemptIdGenerator("test", 1)
         self.number = 0
 
     def bucket(self, keys: dict[str, str]) -> str:

@@ -27,7 +27,7 @@ from node.s3.handlers import configuration, website
 from node.s3.handlers.configuration import Configuration
 from node.s3.messages import grammar, xml_bodies
 from node.s3.messages.forms import Form
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.invalid_requests import GOOD_DOCUMENTS
 from tests.unit.test_iam_chunked import CHUNKS, CRC, SIGNED_TRAILER, decoder, encode
 from tests.unit.test_iam_post_policy import form, signed, verify
@@ -61,7 +61,7 @@ def _taken(error: type[Exception], read: Callable[[Any], object], options: Itera
 
 def read_xml(data: bytes) -> bool:
     def read(kept: Configuration) -> None:
-        kept.check(grammar.read(data, kept.root, kept.grammar))
+        kept.check(grammar.parse_document(data, kept.root, kept.grammar))
 
     configured = _taken(CodedError, read, _CONFIGURATIONS)
     lists = (xml_bodies.delete_entries, xml_bodies.completed_parts)

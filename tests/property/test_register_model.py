@@ -93,7 +93,7 @@ class Pair:
             self.highest = max(self.highest, self.floor)
 
     def check(self) -> None:
-        assert reg.highest_answered(self.register, self.our_floor) == ours(self.highest)
+        assert reg.reported_epoch(self.register, self.our_floor) == ours(self.highest)
         assert [(e.epoch, e.decided) for e in self.register.entries] == [
             (ours(x >> 1), bool(x & 1)) for x in self.recs
         ]

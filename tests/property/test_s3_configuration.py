@@ -127,8 +127,8 @@ def round_trip(name: str, kept: Configuration, document: dict[str, Any]) -> Any:
     request = create_serializer("rest-xml", include_validation=False).serialize_to_request(
         {"Bucket": "bucket", member: document}, operation
     )
-    read = grammar.read(request["body"], kept.root, kept.grammar)
-    answer = {"body": grammar.text_of(read).encode(), "headers": {}, "status_code": 200}
+    read = grammar.parse_document(request["body"], kept.root, kept.grammar)
+    answer = {"body": grammar.serialize(read).encode(), "headers": {}, "status_code": 200}
     found = create_parser("rest-xml").parse(answer, shape)
     del found["ResponseMetadata"]
     return found

@@ -93,7 +93,7 @@ def test_odd_header_values_raise_only_client_errors(text: str) -> None:
         lambda: wire.copy_source(text),
         lambda: wire.tagging(text),
         lambda: codec.parse_http_date(text),
-        lambda: codec.integer(text, "n", 0, 10),
+        lambda: codec.parse_integer(text, "n", 0, 10),
         lambda: wire.conditions({"if-match": text, "if-modified-since": text}),
         lambda: wire.claimed_checksums({"x-amz-checksum-crc32": text}),
         lambda: wire.upload_checksum({"x-amz-checksum-algorithm": text}),

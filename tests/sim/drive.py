@@ -27,7 +27,7 @@ from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import watermarks
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.syncer import Encoded
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 from node.storage_engine.message_reader import HEAD, Message
 from node.storage_engine.server import Server
 from node.storage_engine.shards import (

@@ -17,7 +17,7 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING
 
-from node.drives.gate import operation_of
+from node.drives.gate import operation_name_from_tag
 from node.limits import DRIVE_LAZY_SYNC_S, DRIVE_RECALL_S
 from node.protocol import drive_ops
 from node.protocol import record as records
@@ -168,7 +168,7 @@ def _power_off_at_commit(
     """Powers off the nodes `numbers` while the writer's first commit is in flight."""
 
     def cut(number: int, _drive: SimDrive, frame: bytes) -> None:
-        if number == writer and operation_of(frame[16:]) == drive_ops.Commit.__name__:
+        if number == writer and operation_name_from_tag(frame[16:]) == drive_ops.Commit.__name__:
             world.on_drive_op = lambda number, drive, frame: None
             for each in numbers:
                 world.power_off(each)

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Any
 from unittest import mock
 
-from node.drives.gate import NO_DRIVE, operation_of
+from node.drives.gate import NO_DRIVE, operation_name_from_tag
 from node.rpc.methods import Method
 from tests.sim import world as worlds
 from tests.sim.drive import SimDriveProcess
@@ -108,7 +108,7 @@ def intercept_calls() -> Iterator[CallInterceptor]:
     send, transmit, run = SimDriveProcess.send, Stream.transmit, SimCpu.run
 
     def drive_send(self: SimDriveProcess, frame: bytes, answered: Any) -> None:
-        call = Call("drive", operation_of(frame[len(NO_DRIVE) :]) or "?")
+        call = Call("drive", operation_name_from_tag(frame[len(NO_DRIVE) :]) or "?")
         if not found.hangs(call, self.drive.path):
             send(self, frame, answered)
             return

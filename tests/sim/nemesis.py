@@ -14,7 +14,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from locks.messages import ForceRelease, encode
-from node.drives.gate import operation_of
+from node.drives.gate import operation_name_from_tag
 from node.protocol import drive_ops
 from tests.sim.filesystem import Disk
 from tests.sim.loop import SimProcess
@@ -167,7 +167,11 @@ async def frozen_lock_holder(faults: FaultInjector) -> None:
 
     def freeze(n: int, _drive: SimDrive, frame: bytes) -> None:
         nonlocal armed
-        if armed and n == number and operation_of(frame[16:]) == drive_ops.Commit.__name__:
+        if (
+            armed
+            and n == number
+            and operation_name_from_tag(frame[16:]) == drive_ops.Commit.__name__
+        ):
             armed = False
             world.freeze(number)
             # Long enough for others to proceed, and sometimes short enough for its links to survive.

@@ -108,7 +108,7 @@ class Network:
 
 
 class Connection:
-    """Implements both ends of `node.runtime.ports.WireConnection`."""
+    """Implements both ends of `node.runtime.interfaces.WireConnection`."""
 
     def __init__(
         self, network: Network, caller: SimProcess, source: str, target: str, lane: str
@@ -239,7 +239,7 @@ class Connection:
 
 
 class Stream:
-    """Implements one end of `node.runtime.ports.WireStream`."""
+    """Implements one end of `node.runtime.interfaces.WireStream`."""
 
     def __init__(self, connection: Connection, *, forward: bool, kind: str) -> None:
         self._connection = connection
@@ -387,7 +387,7 @@ class Stream:
 
 
 class SimWire:
-    """Implements `node.runtime.ports.Wire` for one process."""
+    """Implements `node.runtime.interfaces.Wire` for one process."""
 
     def __init__(self, network: Network, proc: SimProcess, name: str) -> None:
         self._network, self._life, self._name = network, proc, name
@@ -416,7 +416,7 @@ class SimPeerServer:
 
 @dataclass(eq=False, slots=True)
 class SimHeartbeatSender:
-    """Implements `node.runtime.ports.HeartbeatSender`. Heartbeats on a blocked path are lost."""
+    """Implements `node.runtime.interfaces.HeartbeatSender`. Heartbeats on a blocked path are lost."""
 
     network: Network
     proc: SimProcess

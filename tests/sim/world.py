@@ -56,7 +56,7 @@ MAX_LOG_LINES = 5000
 
 
 class SimClock:
-    """Implements `node.runtime.ports.Clock`, with shared monotonic time and a wall clock per node."""
+    """Implements `node.runtime.interfaces.Clock`, with shared monotonic time and a wall clock per node."""
 
     def __init__(self, box: SimMachine) -> None:
         self._box = box

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.observer import samples
+from chaos.observer import parse_metric_samples
 from tests.cluster.dev_cluster import DevCluster
 from tests.cluster.ledger import Ledger
 
@@ -20,7 +20,7 @@ def test_cluster_serves_through_node_loss_and_repairs_the_returned_node(tmp_path
         ledger.wait_for_writes(20)
 
         def losses(node: int) -> float:
-            found = samples(world.metrics(node), "holdfast_peer_lost_total")
+            found = parse_metric_samples(world.metrics(node), "holdfast_peer_lost_total")
             return sum(value for labels, value in found if labels["peer"] == world.name(4))
 
         before = {node: losses(node) for node in ledger.nodes}

@@ -15,7 +15,7 @@ from node.identity.directory_encryption import DirectoryCipher, KeyEncryptionKey
 from node.identity.key_usage import KeyUsageTracker
 from node.identity.replica import DirectoryReplica, confirms_version, encode_announcement
 from node.identity.service import Identity
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 from tests.fakes.virtual_time import LoopClock, SeededRng
 
 T = TypeVar("T")

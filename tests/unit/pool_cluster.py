@@ -12,10 +12,10 @@ from node.cluster.membership import PeerState, PeerStatus
 from node.cluster.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION, PoolManager
 from node.cluster.topology import Topology, build_topology
 from node.config.feature_levels import NEWEST
-from node.config.volumes import digest_of
+from node.config.volumes import volume_list_hash
 from node.drives.format import Format
 from node.errors import Unavailable
-from node.status.pools import change as change_of
+from node.status.pools import pool_change_phase as change_of
 from tests.fakes.virtual_time import SeededRng
 from tests.unit.bootstrap_cluster import BootstrapCluster, RecordingLog, SteppedClock
 
@@ -72,7 +72,7 @@ class PoolNode:
     def published(self, name: str) -> int:
         return {
             LEVEL: self.level,
-            LISTED: digest_of(self.settings.volumes),
+            LISTED: volume_list_hash(self.settings.volumes),
             REVISION: self.forming.stored_revision,
             CAPACITY: 1000,
             FREE: self.world.free_gib,

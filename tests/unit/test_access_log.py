@@ -11,14 +11,14 @@ from node.buckets.access_log import (
     AccessLog,
     LogDestination,
     PartitionDateSource,
-    target_setting,
+    encode_log_destination,
 )
 from node.errors import NoSuchBucket, QuorumLost
 from node.model.buckets import BucketInfo
 from tests.fakes.in_process_cluster import InProcessCluster, NullMetrics, simulate
 from tests.fakes.virtual_time import LoopClock, SeededRng, run_virtual
 
-SETTINGS = {TARGET: target_setting(LogDestination("logs", "photos/"))}
+SETTINGS = {TARGET: encode_log_destination(LogDestination("logs", "photos/"))}
 
 
 class Receiver:
@@ -43,7 +43,7 @@ class Receiver:
 
     def note(self, text: str, *, on: bool = True, dates: PartitionDateSource | None = None) -> None:
         target = LogDestination("logs", "photos/", dates)
-        settings = {TARGET: target_setting(target) if on else ""}
+        settings = {TARGET: encode_log_destination(target) if on else ""}
         info = BucketInfo(
             name="photos", created_s=0.0, generation=1, owner="root", settings=settings
         )

@@ -19,8 +19,8 @@ from node.config.settings import InvalidConfig, load
 from node.errors import Unavailable
 from node.limits import AUDIT_BATCH_BYTES, AUDIT_LINE_BYTES, AUDIT_WAITING_BYTES
 from node.observe import audit as present
-from node.observe.audit_log import AuditLog, Outbox, PlainFile, to_syslog
-from node.runtime.system import SystemClock
+from node.observe.audit_log import AuditFile, AuditLog, Outbox, syslog_sender
+from node.runtime.system_resources import SystemClock
 from tests.fakes.waiting import until
 
 
@@ -52,7 +52,7 @@ def audit(place: Any, send: Any = None, *, refuses: bool = False) -> tuple[Audit
 
 async def test_log_file_can_be_rotated(tmp_path: Path) -> None:
     path = tmp_path / "audit.jsonl"
-    log, _ = audit(PlainFile(path))
+    log, _ = audit(AuditFile(path))
     running = asyncio.ensure_future(log.run())
     log.note(b"1\n")
     await until(path.exists)
@@ -109,7 +109,7 @@ def test_outbox_is_bounded_and_frees_space_after_delivery(tmp_path: Path) -> Non
 
 
 async def test_unwritable_file_buffers_lines_up_to_a_limit(tmp_path: Path) -> None:
-    log, recorder = audit(PlainFile(tmp_path / "missing/audit.jsonl"))
+    log, recorder = audit(AuditFile(tmp_path / "missing/audit.jsonl"))
     running = asyncio.ensure_future(log.run())
     line = b"x" * (AUDIT_WAITING_BYTES // 4)
     for _ in range(4):
@@ -135,7 +135,7 @@ async def test_syslog_messages_are_length_prefixed(tmp_path: Path) -> None:
 
     server = await asyncio.start_server(listen, "127.0.0.1", 0)
     port = server.sockets[0].getsockname()[1]
-    await to_syslog(f"syslog://127.0.0.1:{port}")(b'{"a":1}\n{"b":2}\n')
+    await syslog_sender(f"syslog://127.0.0.1:{port}")(b'{"a":1}\n{"b":2}\n')
     data, found = await got, []
     while data:
         length, _, rest = data.partition(b" ")

@@ -24,7 +24,7 @@ def opened(path: Path, *, fresh: bool = False) -> Catalog:
 
 def test_prefilled_bucket_is_listed_and_counted(tmp_path: Path) -> None:
     catalog = opened(tmp_path, fresh=True)
-    epoch = ep.make(1, ep.Attempts("test", 1).next())
+    epoch = ep.make(1, ep.AttemptIdGenerator("test", 1).next())
     record = rec.Record(epoch=epoch, base=ep.ZERO, kind=rec.Kind.OBJECT, mtime_ns=7, owner="me")
     name = rec.catalog_key("bucket", "k0")
     keys = KeyOps(catalog, FreeSpace(str(tmp_path), NO_RESERVE))

@@ -16,7 +16,7 @@ from chaos.faults import FAULTS, Fault, FaultKind
 from chaos.injector import ACTIONS, FaultInjector, unsupported_faults
 from chaos.lab import LabError
 from chaos.measurements import MEASUREMENTS, measure_operations
-from chaos.report import markdown, save
+from chaos.report import render_markdown, save
 from chaos.runner import Result
 from chaos.scenario import InvalidScenario, Scenario
 from node.cli.app import app
@@ -41,7 +41,7 @@ def test_scenario_file_may_have_bom_and_crlf(tmp_path: Path, encoding: str) -> N
 
 
 def test_built_in_scenarios_are_valid_supported_and_documented() -> None:
-    names = scenario.shipped()
+    names = scenario.builtin_scenario_names()
     assert len(names) >= 12
     for name in names:
         assert not unsupported_faults(LabEnvironment, scenario.read(name).fault), name
@@ -88,7 +88,7 @@ def test_command_suggests_similar_name_and_rejects_unsupported_fault() -> None:
     message = str(run(app, ["chaos", "run", "drive-hung", "--against", "dev"]).exception)
     assert "drive-hang; use --against lab" in message
     listed = run(app, ["chaos", "list"]).output
-    assert all(name in listed for name in (*scenario.shipped(), *FAULTS))
+    assert all(name in listed for name in (*scenario.builtin_scenario_names(), *FAULTS))
 
 
 class Recorder:
@@ -150,4 +150,6 @@ def test_report_is_self_contained_and_escapes_html(tmp_path: Path) -> None:
     page = (tmp_path / "new" / "report.html").read_text()
     assert "&lt;b&gt;one" in page and "http" not in page and page.count("<svg") == 4
     assert json.loads((tmp_path / "new" / "results.json").read_text())["results"][0]["passed"]
-    assert "| <b>one</b> | longest request | 2.5 s | 1 s | - |" in markdown([result], "paper")
+    assert "| <b>one</b> | longest request | 2.5 s | 1 s | - |" in render_markdown(
+        [result], "paper"
+    )

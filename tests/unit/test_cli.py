@@ -25,7 +25,7 @@ from typer.testing import CliRunner
 from node.admin_api import models
 from node.cli.admin import split_drive
 from node.cli.app import app
-from node.cli.client import RequestFailed, console_of, load_client_config
+from node.cli.client import RequestFailed, default_console_endpoint, load_client_config
 from node.cli.examples import EXAMPLES
 from node.config.settings import InvalidConfig
 from node.errors import ConfigError
@@ -617,8 +617,8 @@ def test_a_policy_must_be_json(node: str, tmp_path: Any) -> None:
 
 
 def test_the_console_is_one_port_higher() -> None:
-    assert console_of("http://host:9000") == "http://host:9001"
-    assert console_of("https://[::1]:443") == "https://[::1]:444"
+    assert default_console_endpoint("http://host:9000") == "http://host:9001"
+    assert default_console_endpoint("https://[::1]:443") == "https://[::1]:444"
     access = load_client_config({"HOLDFAST_ENDPOINT": "http://h:1", **ROOT})
     assert (access.s3, access.console) == ("http://h:1", "http://h:2")
 

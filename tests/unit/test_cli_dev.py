@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from node.cli import dev
-from node.cli.dev import Credentials, LocalCluster, LocalNode, choose_credentials, plan_members
+from node.cli.dev import Credentials, LocalCluster, LocalNode, choose_credentials, plan_nodes
 from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve, parse_reserve
 from node.config.options import BY_NAME
 from node.config.settings import InvalidConfig, load
@@ -50,7 +50,7 @@ def members_in(directory: Path, nodes: int, **changes: object) -> tuple[LocalNod
         "nodes": nodes, "drives": 2, "directory": directory, "base_port": free_base_port(nodes),
         "credentials": CREDENTIALS, "parity": None, "durability": None, "environ": {"PATH": "/bin"},
     }  # fmt: skip
-    members = plan_members(**(planned | changes))  # type: ignore[arg-type]
+    members = plan_nodes(**(planned | changes))  # type: ignore[arg-type]
     for member in members:
         member.directory.mkdir(parents=True, exist_ok=True)
     return members
@@ -212,7 +212,7 @@ def test_taken_ports_are_named() -> None:
         holder.bind(("127.0.0.1", 0))
         holder.listen()
         port = holder.getsockname()[1]
-        assert str(port) in dev.taken_ports(port, 1)
+        assert str(port) in dev.ports_in_use(port, 1)
 
 
 def test_a_second_cluster_in_the_same_directory_is_refused(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from node.cluster.topology import build_topology
 from node.drives.format import FormatError, PoolState
-from node.drives.startup_classification import DriveClass, replacements
+from node.drives.startup_classification import DriveStartupState, node_replacements
 from node.errors import ClientError, DriveFailed, HoldfastError
 from tests.unit.bootstrap_cluster import BootstrapCluster, PowerOff
 
@@ -112,7 +112,12 @@ async def test_a_hung_drive_does_not_keep_its_node_from_starting() -> None:
     bootstrap, _, _ = world.node("node2:9002")
     await bootstrap.run()
     kinds = [finding.kind for finding in bootstrap.local]
-    assert kinds == [DriveClass.OURS, DriveClass.SILENT, DriveClass.OURS, DriveClass.OURS]
+    assert kinds == [
+        DriveStartupState.OURS,
+        DriveStartupState.SILENT,
+        DriveStartupState.OURS,
+        DriveStartupState.OURS,
+    ]
 
 
 async def test_missing_directory_is_reported_with_a_remedy() -> None:
@@ -167,7 +172,7 @@ async def test_an_empty_drive_that_is_a_mount_gets_a_new_id() -> None:
     fresh = world.format("node2:9002", 1)
     assert fresh.drive_id != old.drive_at("node2:9002", 1)
     assert cluster.generation_at("node2:9002", 1) == 1
-    assert bootstrap.local[1].kind is DriveClass.OURS
+    assert bootstrap.local[1].kind is DriveStartupState.OURS
     # The node's other drives record the new id, and peers learn it.
     assert world.format("node2:9002", 0).drive_at("node2:9002", 1) == fresh.drive_id
     other, _, _ = world.node("node1:9002")
@@ -206,9 +211,9 @@ async def test_a_drive_is_accepted_by_name() -> None:
     seen = []
     bootstrap.on_change(lambda _, local: seen.append(local[3].kind))
     finding = await bootstrap.accept(3)
-    assert finding.kind is DriveClass.OURS
+    assert finding.kind is DriveStartupState.OURS
     assert world.format("node2:9002", 3).state is PoolState.FORMED
-    assert seen == [DriveClass.EMPTY, DriveClass.OURS]
+    assert seen == [DriveStartupState.EMPTY, DriveStartupState.OURS]
     assert bootstrap.waiting_for == ()
 
 
@@ -234,7 +239,7 @@ async def test_the_older_drive_of_a_slot_is_refused() -> None:
     world.content["node2:9002", 1] = older
     bootstrap, _, _ = world.node("node2:9002")
     await bootstrap.run()
-    assert bootstrap.local[1].kind is DriveClass.FOREIGN
+    assert bootstrap.local[1].kind is DriveStartupState.FOREIGN
     assert "replaced by another drive" in bootstrap.local[1].reason
     assert world.content["node2:9002", 1] == older
 
@@ -248,10 +253,10 @@ async def test_swapped_drives_are_never_written_to() -> None:
     bootstrap, _, _ = world.node("node3:9002")
     await bootstrap.run()
     assert [f.kind for f in bootstrap.local] == [
-        DriveClass.FOREIGN,
-        DriveClass.FOREIGN,
-        DriveClass.OURS,
-        DriveClass.OURS,
+        DriveStartupState.FOREIGN,
+        DriveStartupState.FOREIGN,
+        DriveStartupState.OURS,
+        DriveStartupState.OURS,
     ]
     assert "is drive 2 of node3:9002 but is mounted as drive 1" in bootstrap.local[0].reason
     assert world.content == before
@@ -267,7 +272,7 @@ async def test_a_drive_of_another_cluster_is_never_written_to() -> None:
     world.content["node1:9002", 2] = alien
     bootstrap, _, _ = world.node("node1:9002")
     await bootstrap.run()
-    assert bootstrap.local[2].kind is DriveClass.FOREIGN
+    assert bootstrap.local[2].kind is DriveStartupState.FOREIGN
     assert "belongs to cluster" in bootstrap.local[2].reason
     assert world.content["node1:9002", 2] == alien
 
@@ -292,10 +297,10 @@ async def test_a_node_with_all_drives_replaced_learns_its_cluster_from_peers() -
     bootstrap, _, _ = world.node("node1:9002")  # the first node must not bootstrap again
     cluster = await bootstrap.run()
     assert cluster.cluster_id == old.cluster_id
-    assert all(finding.kind is DriveClass.EMPTY for finding in bootstrap.local)
+    assert all(finding.kind is DriveStartupState.EMPTY for finding in bootstrap.local)
     world.mounts = {f"/data/disk{number}" for number in range(1, 5)}
     await bootstrap.review()
-    assert all(finding.kind is DriveClass.OURS for finding in bootstrap.local)
+    assert all(finding.kind is DriveStartupState.OURS for finding in bootstrap.local)
 
 
 @pytest.mark.parametrize(
@@ -339,7 +344,9 @@ async def test_sets_of_a_large_cluster_have_drives_of_every_site() -> None:
     moved = BootstrapCluster(
         "a=node{1...9}:9002/data/disk1 b=node{10...19}:9002/data/disk1 c=node21:9002/data/disk1"
     )
-    assert replacements(moved.settings("node1:9002"), cluster) == (("node20:9002", "node21:9002"),)
+    assert node_replacements(moved.settings("node1:9002"), cluster) == (
+        ("node20:9002", "node21:9002"),
+    )
 
 
 async def test_another_parity_or_durability_is_refused() -> None:
@@ -376,6 +383,6 @@ async def test_damaged_format_file_marks_the_drive_foreign() -> None:
         world.content["node1:9002", 0] = damaged
         bootstrap, _, _ = world.node("node1:9002")
         await bootstrap.run()
-        assert bootstrap.local[0].kind is DriveClass.FOREIGN
+        assert bootstrap.local[0].kind is DriveStartupState.FOREIGN
         assert "format.json" in bootstrap.local[0].reason
         assert world.content["node1:9002", 0] == damaged

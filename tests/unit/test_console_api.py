@@ -15,7 +15,7 @@ import pytest
 
 from node import limits
 from node.admin_api import models
-from node.console.middleware import policy_name
+from node.console.middleware import guard_policy_name
 from node.errors import QuorumLost
 from node.guard.policy import ADMIN
 from tests.fakes.console_server import Console, one_node_offline
@@ -703,7 +703,7 @@ async def test_objects_are_paged(console: Console, monkeypatch: pytest.MonkeyPat
 
 
 def test_requests_map_to_existing_guard_policies() -> None:
-    rows: Callable[[str, str], str] = policy_name
+    rows: Callable[[str, str], str] = guard_policy_name
     assert (
         rows("PUT", "/api/buckets/b/object") == rows("GET", "/api/buckets/b/object") == "transfer"
     )

@@ -13,7 +13,7 @@ import httpx
 import pytest
 from fastapi.routing import APIRoute
 
-from node.admin_api import ports
+from node.admin_api import interfaces
 from tests.fakes.console_server import Console
 
 ADMIN_V1 = "/admin/v1"
@@ -142,10 +142,10 @@ async def test_user_without_permissions_is_denied_on_every_route(console: Consol
 def test_console_ports_offer_no_way_to_bypass_authorization() -> None:
     """A handler that reads an object or a user without authorization fails the type check."""
     for port, members in (
-        (ports.BucketAdmin, {"list_buckets", "usage", "configure_bucket", "resync"}),
-        (ports.ClusterDirectory, {"accounts", "master_keys"}),
+        (interfaces.BucketAdmin, {"list_buckets", "usage", "configure_bucket", "resync"}),
+        (interfaces.ClusterDirectory, {"accounts", "master_keys"}),
         (
-            ports.ClusterChanges,
+            interfaces.AccountAndKeyAdmin,
             {"create_account", "delete_account", "create_master_key", "rotate_master_key"},
         ),
     ):

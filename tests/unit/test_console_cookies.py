@@ -79,14 +79,17 @@ def test_the_longest_session_token_fits_into_cookies() -> None:
     value, _, _ = session.issue(
         [b"k"], "A" * 20, "s", now_s=2e9, nonce=b"n" * 8, session_token=token
     )
-    cookies = session.split("https", value)
+    cookies = session.split_into_cookies("https", value)
     assert all(name.startswith("__Host-") for name in cookies)
     assert max(len(name) + len(part) for name, part in cookies.items()) < 4000
-    claimed = session.read(session.join("https", cookies))
+    claimed = session.read(session.join_cookies("https", cookies))
     assert claimed is not None and claimed.session_token == token
     # The browser may still hold parts of an earlier, longer session.
     for shorter in ("short", "x" * 5000):
-        assert session.join("https", cookies | session.split("https", shorter)) == shorter
+        assert (
+            session.join_cookies("https", cookies | session.split_into_cookies("https", shorter))
+            == shorter
+        )
 
 
 async def test_logout_is_503_if_revocation_cannot_be_stored() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.admin_api import models
-from node.console.health_summary import Severity, duration, size, summarize
+from node.console.health_summary import Severity, format_duration, format_size, summarize
 from tests.fakes.console_server import drive, healthy, node, one_node_offline
 
 
@@ -81,10 +81,10 @@ def test_repair_state_is_listed(repair: models.Repair, problem: str) -> None:
 
 
 def test_durations_and_sizes_are_human_readable() -> None:
-    assert [duration(s) for s in (0, 8.4, 119, 120, 7200, 200_000)] == [
+    assert [format_duration(s) for s in (0, 8.4, 119, 120, 7200, 200_000)] == [
         "0 s", "8 s", "119 s", "2 min", "2 h", "2 d",
     ]  # fmt: skip
-    assert [size(b) for b in (0, 1023, 1024, 3 << 30, 1023 << 20, 5 << 50)] == [
+    assert [format_size(b) for b in (0, 1023, 1024, 3 << 30, 1023 << 20, 5 << 50)] == [
         "0 B", "1023 B", "1 KiB", "3 GiB", "1023 MiB", "5 PiB",
     ]  # fmt: skip
 

@@ -8,7 +8,7 @@ import httpx
 import pytest
 
 from iam.model import canonical_id, owner_shown
-from node.buckets.access_log import TARGET, LogDestination, target_setting
+from node.buckets.access_log import TARGET, LogDestination, encode_log_destination
 from node.protocol import record as records
 from tests.fakes.console_server import Console
 from tests.unit.test_console_authorization import allow, user
@@ -153,7 +153,7 @@ async def test_user_with_a_home_folder_sees_the_bucket(console: Console) -> None
 
 
 async def test_console_requests_appear_in_the_access_log(console: Console) -> None:
-    await configure(console, **{TARGET: target_setting(LogDestination("photos", "log/"))})
+    await configure(console, **{TARGET: encode_log_destination(LogDestination("photos", "log/"))})
     client = await user(console, "ann", allow("s3:GetObject", KEYS_ARN))
     assert (await client.get(OBJECT)).status_code == 200
     assert (await client.delete(OBJECT)).status_code == 403

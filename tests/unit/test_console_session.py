@@ -7,7 +7,7 @@ import base64
 import pytest
 
 from node import limits
-from node.admin_api.session import LoginThrottle, issue, read, source_of, verify
+from node.admin_api.session import LoginThrottle, client_address, issue, read, verify
 from tests.fakes.footprint import remembered
 
 KEYS = (b"k" * 32, b"o" * 32)
@@ -75,8 +75,13 @@ def test_successful_logins_are_not_throttled_and_memory_is_bounded() -> None:
 
 def test_login_source_address() -> None:
     trusted = ("10.0.0.0/8",)
-    assert source_of("192.0.2.1", ["198.51.100.7"], trusted) == "192.0.2.1"  # not a trusted proxy
-    assert source_of("10.0.0.1", ["6.6.6.6", "198.51.100.7", "10.0.0.2"], trusted) == "198.51.100.7"
-    assert source_of("10.0.0.1", [""], trusted) == ""
-    assert source_of("2001:db8::1:2", [], ()) == source_of("2001:db8::9", [], ())
-    assert source_of("", [], ()) == ""
+    assert (
+        client_address("192.0.2.1", ["198.51.100.7"], trusted) == "192.0.2.1"
+    )  # not a trusted proxy
+    assert (
+        client_address("10.0.0.1", ["6.6.6.6", "198.51.100.7", "10.0.0.2"], trusted)
+        == "198.51.100.7"
+    )
+    assert client_address("10.0.0.1", [""], trusted) == ""
+    assert client_address("2001:db8::1:2", [], ()) == client_address("2001:db8::9", [], ())
+    assert client_address("", [], ()) == ""

@@ -9,7 +9,7 @@ import httpx
 import pytest
 
 from node.http.server import HttpServer
-from node.s3.errors import refusal
+from node.s3.errors import bad_request_response
 from tests.fakes.console_server import Console
 from tests.unit.identity_cluster import ROOT_PASSWORD, ROOT_USER
 
@@ -18,7 +18,7 @@ from tests.unit.identity_cluster import ROOT_PASSWORD, ROOT_USER
 async def listening() -> AsyncIterator[tuple[Console, httpx.AsyncClient]]:
     """Yields a console on a loopback port and a logged-in client."""
     console = Console()
-    server = HttpServer(console.app, "127.0.0.1", 0, refusal=refusal)
+    server = HttpServer(console.app, "127.0.0.1", 0, refusal=bad_request_response)
     await server.start()
     try:
         async with httpx.AsyncClient(base_url=f"http://127.0.0.1:{server.port}") as client:

@@ -6,7 +6,7 @@ from node.limits import DRIVE_EMBEDDED_SHARD_BYTES
 from node.protocol import drive_ops
 from node.protocol import record as rec
 from node.protocol.epoch import ZERO
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 from tests.property.test_catalog_oracle import drive, epoch
 
 KEY, KEPT = b"bucket\0key", b"bucket\0kept"

@@ -10,7 +10,7 @@ import rocksdict
 
 from node.limits import COMPACTION_NICE, KIB
 from node.storage_engine.catalog.engine import Engine
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 
 ROWS = 12_000
 READS = 200

@@ -15,8 +15,8 @@ from node.guard.guard import Guard
 from node.guard.policy import DRIVE_OPERATIONS
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from node.runtime.ports import Clock
-from node.runtime.system import SystemClock, SystemRng
+from node.runtime.interfaces import Clock
+from node.runtime.system_resources import SystemClock, SystemRng
 from tests.fakes.virtual_time import LoopClock, run_virtual
 from tests.fakes.waiting import until
 
@@ -172,7 +172,7 @@ async def test_operations_are_routed_by_drive_id(world: GateHarness) -> None:
 
 async def test_every_operation_has_a_policy_and_a_tag() -> None:
     assert {
-        gate.operation_of(drive_ops.encode(v))
+        gate.operation_name_from_tag(drive_ops.encode(v))
         for v in (drive_ops.HealthCheck(), drive_ops.Scan("b"))
     } == {
         "Check",

@@ -14,7 +14,7 @@ import pytest
 import xxhash
 
 from node.drives import format as formats
-from node.drives.format import VERSION, FormatError, decode_format, encode_format, migrated
+from node.drives.format import VERSION, FormatError, decode_format, encode_format, upgrade_format
 from node.protocol import epoch as ep
 from node.protocol import record as rec
 from node.protocol.drive_ops import DriveFault
@@ -22,7 +22,7 @@ from node.storage_engine import layout
 from node.storage_engine.catalog import catalog as catalogs
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 from tests.fakes.memory_drive import MemoryEngine
 
 DIRECTORY = Path(__file__).parent.parent / "golden" / "drive"
@@ -75,13 +75,13 @@ def again(name: str) -> bytes:
         case "tally":
             return row_format.encode(row, row_format.decode_usage(row, value))
         case "undecided" | "tombstone_since" | "counted":
-            return row_format.encode_since(row, row_format.decode_since(row, value))
+            return row_format.encode_timestamp(row, row_format.decode_timestamp(row, value))
         case "scrub":
             return row_format.encode(row, row_format.decode_scrub(row, value))
         case "bucket" | "format" | "view":
             return row_format.encode_generation(row, row_format.decode_generation(row, value))
         case _:
-            return row_format.seal(row, row_format.unseal(row, value))
+            return row_format.append_checksum(row, row_format.verified_payload(row, value))
 
 
 @pytest.mark.parametrize("name", STORED)
@@ -92,7 +92,7 @@ def test_rows_round_trip_and_bit_flips_are_detected(name: str) -> None:
         flipped = bytearray(value)
         flipped[at] ^= 1
         with pytest.raises(DriveError) as found:
-            row_format.unseal(row, bytes(flipped))
+            row_format.verified_payload(row, bytes(flipped))
         assert found.value.fault is DriveFault.CORRUPT
 
 
@@ -107,7 +107,7 @@ def test_decoded_row_values() -> None:
         NEW, 1_700_000_000.5, (3, 9)
     )
     assert row_format.decode_data(*STORED["data"]) == row_format.DataRow(123456, 2)
-    assert row_format.unseal(*STORED["inline_shard"]) == b"a shard of its own row"
+    assert row_format.verified_payload(*STORED["inline_shard"]) == b"a shard of its own row"
 
 
 def filled() -> MemoryEngine:
@@ -136,7 +136,7 @@ def test_a_catalog_of_a_newer_format_is_refused_and_nothing_in_it_changes() -> N
     engine.write(
         {row_format.ROW_FORMAT: row_format.encode_generation(row_format.ROW_FORMAT, 2)}, {}
     )
-    engine.write({row_format.ROW_CLEAN: row_format.seal(row_format.ROW_CLEAN, b"")}, {})
+    engine.write({row_format.ROW_CLEAN: row_format.append_checksum(row_format.ROW_CLEAN, b"")}, {})
     before = dict(engine.rows)
     with pytest.raises(DriveError, match="format is not supported"):
         Catalog(engine, DATA, lambda: 0.0)  # type: ignore[arg-type]
@@ -147,7 +147,7 @@ def test_older_catalog_is_migrated_when_opened(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def step(catalog: Catalog) -> None:
-        catalog.put(row_format.ROW_FLOOR, row_format.seal(row_format.ROW_FLOOR, NEW))
+        catalog.put(row_format.ROW_FLOOR, row_format.append_checksum(row_format.ROW_FLOOR, NEW))
 
     monkeypatch.setattr(row_format, "CATALOG_FORMAT", 2)
     monkeypatch.setitem(catalogs.STEPS, 1, step)
@@ -209,7 +209,7 @@ def test_format_json_migrations_preserve_ids_and_sets() -> None:
     for golden in (GOLDEN, GOLDEN_2):
         stored = json.loads(golden["format_json"])
         before = json.dumps(stored)
-        newest = migrated(stored)
+        newest = upgrade_format(stored)
         assert newest["version"] == VERSION and json.dumps(stored) == before
         assert newest["cluster_id"] == stored["cluster_id"]
         assert [p["sets"] for p in newest["pools"]] == [p["sets"] for p in stored["pools"]]

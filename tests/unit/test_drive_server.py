@@ -25,7 +25,7 @@ from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
 from node.storage_engine.catalog import syncer
 from node.storage_engine.catalog.engine import Engine
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 from node.storage_engine.server import HEAD, Server
 from node.storage_engine.shards import files, orphan_sweep
 from node.storage_engine.store import DriveOptions

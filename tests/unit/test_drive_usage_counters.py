@@ -14,7 +14,7 @@ from node.protocol.record import SYSTEM_BUCKET, VERSION_PREFIX
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 from tests.fakes.memory_drive import Disk
 
 BUCKETS = ("one", "two", "empty")

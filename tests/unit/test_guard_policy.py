@@ -19,7 +19,7 @@ from node.guard.policy import (
     S3_OPERATIONS,
     CallPolicy,
     Policy,
-    assert_tables,
+    validate_policy_tables,
 )
 from node.limits import DRIVE_STATE_CHECK_S, LOCK_ATTEMPT_S
 from node.rpc.methods import Method
@@ -55,7 +55,7 @@ S3 = [
 
 
 def test_policy_tables_are_consistent() -> None:
-    assert_tables(METHODS)
+    validate_policy_tables(METHODS)
     assert set(S3) <= S3_OPERATIONS.keys()
     assert "DEFAULT" in ADMIN and "config_read" in ADMIN
 
@@ -73,9 +73,9 @@ def test_policies_have_the_documented_timeouts() -> None:
 
 def test_a_method_without_a_row_is_an_error_at_start() -> None:
     with pytest.raises(AssertionError, match=r"PEER_METHODS: missing \['NOVEL'\]"):
-        assert_tables([*METHODS, "NOVEL"])
+        validate_policy_tables([*METHODS, "NOVEL"])
     with pytest.raises(AssertionError, match=r"unknown \['COMMIT'\]"):
-        assert_tables([name for name in METHODS if name != "COMMIT"])
+        validate_policy_tables([name for name in METHODS if name != "COMMIT"])
 
 
 def test_drive_operation_without_a_row_is_an_error_at_start(
@@ -83,7 +83,7 @@ def test_drive_operation_without_a_row_is_an_error_at_start(
 ) -> None:
     monkeypatch.delitem(DRIVE_OPERATIONS, "Commit")
     with pytest.raises(AssertionError, match=r"DRIVE_OPERATIONS: missing \['Commit'\]"):
-        assert_tables(METHODS)
+        validate_policy_tables(METHODS)
 
 
 @pytest.mark.parametrize(
@@ -101,7 +101,7 @@ def test_inconsistent_rows_are_errors_at_start(
     row = dataclasses.replace(ADMIN["config_read"], **changes)  # type: ignore[arg-type]
     monkeypatch.setitem(tables.ADMIN, "config_read", row)
     with pytest.raises(AssertionError, match=complaint):
-        assert_tables(METHODS)
+        validate_policy_tables(METHODS)
 
 
 @pytest.mark.parametrize(
@@ -114,7 +114,7 @@ def test_call_timeout_is_shorter_than_the_request_timeout(
     row = dataclasses.replace(PEER_METHODS["COMMIT"], **changes)  # type: ignore[arg-type]
     monkeypatch.setitem(tables.PEER_METHODS, "COMMIT", row)
     with pytest.raises(AssertionError, match=complaint):
-        assert_tables(METHODS)
+        validate_policy_tables(METHODS)
 
 
 # ---- no unused limits or policies ----------------------------------------------------------------

@@ -12,7 +12,7 @@ from node.app.runner import Job, Runner
 from node.guard.guard import Guard
 from node.limits import BACKGROUND_TICK_S
 from node.runtime.scheduling import aligned_delay
-from node.runtime.system import SystemClock, SystemRng
+from node.runtime.system_resources import SystemClock, SystemRng
 
 
 class Clock(SystemClock):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from node.limits import HEDGE_CEILING_S, HEDGE_FLOOR_S, SLOW_KEEP_S
 from node.observe.metrics import Metrics
-from node.quorum.latencies import LatencyTracker, RequestKind
+from node.quorum.latency_tracker import LatencyTracker, RequestKind
 
 NODES = ("a", "b", "c", "d")
 

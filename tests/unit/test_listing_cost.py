@@ -67,7 +67,7 @@ def fill(
             row_format.in_doubt_row(row[1:], ep.make(n, bytes(ep.ATTEMPT_BYTES)))
             for n, row in enumerate(found, 1)
         )
-        disk.engine.write({row: row_format.encode_since(row, 0.0) for row in open_writes}, {})
+        disk.engine.write({row: row_format.encode_timestamp(row, 0.0) for row in open_writes}, {})
         disk.engine.flush()
 
 

@@ -10,7 +10,7 @@ from iam import master_keys
 from iam.model import Directory
 from node.errors import CodedError, DataCorrupt
 from node.identity.master_keys import MasterKeys
-from node.runtime.system import SystemClock, SystemRng
+from node.runtime.system_resources import SystemClock, SystemRng
 
 KEY = bytes(range(32))
 

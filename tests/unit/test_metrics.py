@@ -18,7 +18,7 @@ from node.limits import METRIC_CHILDREN
 from node.observe.metric_types import Counters
 from node.observe.metrics import Metrics
 from node.observe.metrics.guard import INSTANT_OUTCOMES
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 SPECIFIED = {
     "rustfs_disk_state_check_duration_seconds": ("histogram", ()),

@@ -6,12 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.observe.cascading_failures import PATTERNS, CascadePattern, Correlator, FailureEvent
+from node.observe.cascading_failures import PATTERNS, CascadeDetector, CascadePattern, FailureEvent
 
 
 @pytest.mark.parametrize("pattern", PATTERNS, ids=lambda p: p.name)
 def test_an_effect_counts_within_its_window_and_not_after(pattern: CascadePattern) -> None:
-    inside, outside, reversed_order = Correlator(), Correlator(), Correlator()
+    inside, outside, reversed_order = CascadeDetector(), CascadeDetector(), CascadeDetector()
     inside.note(pattern.cause, 0.0)
     assert pattern.name in inside.note(pattern.effect, pattern.window_s)
     outside.note(pattern.cause, 0.0)
@@ -32,7 +32,7 @@ def test_pattern_windows() -> None:
 
 
 def test_one_run_of_failures_is_counted_once_and_a_later_one_again() -> None:
-    seen = Correlator()
+    seen = CascadeDetector()
     name = "peer_unreachable_to_lock_timeout"
     seen.note(FailureEvent.PEER_UNREACHABLE, 0.0)
     assert seen.note(FailureEvent.LOCK_TIMEOUT, 5.0) == (name,)
@@ -47,7 +47,7 @@ def test_one_run_of_failures_is_counted_once_and_a_later_one_again() -> None:
 def test_every_count_has_its_cause_and_everything_clears(
     steps: list[tuple[FailureEvent, float]],
 ) -> None:
-    seen, now, history = Correlator(), 0.0, list[tuple[FailureEvent, float]]()
+    seen, now, history = CascadeDetector(), 0.0, list[tuple[FailureEvent, float]]()
     for event, pause_s in steps:
         now += pause_s
         for name in seen.note(event, now):

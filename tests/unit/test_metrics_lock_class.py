@@ -7,7 +7,7 @@ import pytest
 from node.identity.directory_encryption import DOCUMENT
 from node.observe.metrics.locks import LOCK_CLASSES
 from node.quorum.erasure_sets import SYSTEM_BUCKET
-from node.quorum.key_locks import lock_class
+from node.quorum.key_locks import lock_metric_label
 
 
 @pytest.mark.parametrize(
@@ -23,5 +23,5 @@ from node.quorum.key_locks import lock_class
     ],
 )
 def test_class_of_a_lock(bucket: str, key: str, expected: str) -> None:
-    assert lock_class((bucket, key)) == expected
+    assert lock_metric_label((bucket, key)) == expected
     assert expected in LOCK_CLASSES

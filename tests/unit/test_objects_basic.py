@@ -24,7 +24,7 @@ from node.limits import MIB, MIN_PART_BYTES
 from node.model.listings import CompletedPart
 from node.model.objects import ByteRange, Conditions, NewObject
 from node.protocol.record import Record
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 
 SIZES = (0, 1, 2, 1023, 64 * 1024, MIB - 1, MIB, MIB + 1, 3 * MIB + 17, 9 * MIB)

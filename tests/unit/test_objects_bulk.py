@@ -12,7 +12,7 @@ import pytest
 from locks.messages import Acquire, LockMode, Owner
 from node.cluster.pools import LEVEL
 from node.config import feature_levels
-from node.drives.gate import operation_of
+from node.drives.gate import operation_name_from_tag
 from node.errors import HoldfastError, NoSuchKey, PreconditionFailed
 from node.limits import GROUP_DELETE_KEYS, MIB
 from node.model.objects import Conditions, DeleteResult, Deletion
@@ -60,7 +60,7 @@ def record_ops(world: InProcessCluster) -> set[str | None]:
         member = node.engine.cluster.member
 
         def recording(items, made, *, deadline, run_ops=member.run_ops):
-            ops.update(operation_of(op) for _, op in items)
+            ops.update(operation_name_from_tag(op) for _, op in items)
             return run_ops(items, made, deadline=deadline)
 
         member.run_ops = recording

@@ -13,8 +13,8 @@ from node.model.encryption import SEALS, Encryption, Method
 from node.model.listings import CompletedPart
 from node.model.objects import NewObject
 from node.protocol import record as records
-from node.shards.bodies import BytesBody
 from node.shards.reader import InMemoryReader
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 from tests.fakes.key_ring import PlainRing
 from tests.fakes.virtual_time import SeededRng

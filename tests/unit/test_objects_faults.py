@@ -23,8 +23,8 @@ from node.observe.failure_prediction import AvoidanceLevel
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.quorum.messages import ShardWriteHeader
-from node.shards.bodies import BytesBody
 from node.shards.receiver import ShardReceiver
+from node.shards.upload_bodies import BytesBody
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, content, simulate
 from tests.fakes.memory_drive import Disk

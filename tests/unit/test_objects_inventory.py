@@ -18,7 +18,7 @@ from node.model.inventory_rules import inventory_of, store_documents
 from node.model.notifications import NOTIFICATION
 from node.model.objects import NewObject, Subresource
 from node.object_jobs import inventory
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, simulate_with
 from tests.unit.test_objects_events import RULE, WebhookCluster
 from tests.unit.test_objects_versions import delete, put

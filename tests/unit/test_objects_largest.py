@@ -27,7 +27,7 @@ from node.objects.upload_records import UploadRecords
 from node.protocol import record as records
 from node.protocol.record import Kind, Part, Record
 from node.s3.messages.xml_bodies import completed_parts
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.virtual_time import run_virtual
 

@@ -11,7 +11,7 @@ from node.errors import NoSuchKey, Undecided
 from node.model.lifecycle_rules import due_ns, stored_rules
 from node.model.objects import NewObject, Subresource
 from node.model.protection import OBJECT_LOCK
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, simulate_with
 from tests.unit.test_objects_versions import delete, put, versions
 

@@ -11,7 +11,7 @@ from node.errors import OutcomeUnknown
 from node.model.objects import Conditions, NewObject
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
 
 NAMES = [

@@ -17,7 +17,7 @@ from node.model.protection import (
     default_retention,
     protection_annotations,
 )
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
 from tests.unit.test_objects_versions import delete, get, put, versions
 

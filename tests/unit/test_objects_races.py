@@ -25,7 +25,7 @@ from node.limits import BUCKET_CACHE_S, MIB, OFFLINE_AFTER_S
 from node.model.listings import CompletedPart
 from node.model.objects import Conditions, NewObject
 from node.protocol import drive_ops
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, content, simulate
 
 

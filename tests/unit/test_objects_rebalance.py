@@ -14,7 +14,7 @@ from node.model.objects import Conditions, NewObject
 from node.object_jobs import rebalance
 from node.protocol import record as records
 from node.protocol.record import Kind
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 from tests.unit.test_objects_faults import corrupt_inline

@@ -23,7 +23,7 @@ from node.model.replication import REPLICATION, ResyncScan, status
 from node.protocol.record import Record
 from node.runtime.http_client import HttpResponse
 from node.s3.app import create_app
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from node.status.replication import replication
 from tests.fakes.event_cluster import EventCluster
 from tests.fakes.in_process_cluster import content, simulate_with

@@ -10,7 +10,7 @@ from node.errors import CodedError, NoSuchKey
 from node.limits import MIB
 from node.model.objects import NewObject
 from node.protocol.record import Record, replace
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 
 SIZES = (0, 10, 200_000, 3 * MIB + 17)

@@ -9,7 +9,7 @@ from node.config.feature_levels import CHECKSUMS
 from node.errors import CodedError
 from node.model.checksums import ALGORITHMS
 from node.model.objects import NewObject
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.checksums import checksum
 from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.virtual_time import run_virtual

@@ -16,7 +16,7 @@ from node.model.objects import NewObject
 from node.model.versions import ENABLED, VERSIONING
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
 

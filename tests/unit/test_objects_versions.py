@@ -20,7 +20,7 @@ from node.limits import MIB
 from node.model.listings import ListedVersion
 from node.model.objects import Conditions, NewObject
 from node.protocol import record as records
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, content, simulate
 
 SMALL, LARGE = 3_000, 2 * MIB + 77

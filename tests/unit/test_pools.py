@@ -11,7 +11,7 @@ import pytest
 
 from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
 from node.drives.format import FormatError, PoolState
-from node.drives.startup_classification import check_against
+from node.drives.startup_classification import check_settings_match_format
 from node.errors import ClientError, Unavailable
 from node.status import pools as pool_facts
 from tests.fakes.virtual_time import LoopClock
@@ -207,10 +207,10 @@ def _listed(*numbers: int) -> str:
 
 async def test_feature_level_cannot_drop_below_what_the_cluster_uses(world: PoolCluster) -> None:
     settings = replace(world.node(2).settings, feature_level=1)
-    check_against(settings, world.node(2).cluster)
+    check_settings_match_format(settings, world.node(2).cluster)
     await world.node(1).pools.add(None, deadline=SOON)
     with pytest.raises(FormatError, match=r"HOLDFAST_FEATURE_LEVEL=1.* level 2"):
-        check_against(settings, world.node(1).cluster)
+        check_settings_match_format(settings, world.node(1).cluster)
 
 
 async def test_pool_status(world: PoolCluster) -> None:

@@ -10,7 +10,7 @@ import re
 from pathlib import Path
 
 NODE = Path(__file__).resolve().parents[2] / "node"
-PORTS = {"node.runtime.ports", "node.drives.gate", "node.runtime"}
+PORTS = {"node.runtime.interfaces", "node.drives.gate", "node.runtime"}
 # The users of each port. node.app.machine, compose and process only inject the implementations.
 USERS = {
     "Wire": {"node.rpc.client", "node.rpc.link", "node.app.machine"},

@@ -11,7 +11,7 @@ from node.errors import CodedError, QuorumLost, TargetFailed
 from node.remote_s3.client import RemoteBucket
 from node.remote_s3.credential_reload import CredentialReloader
 from node.runtime.http_client import HttpResponse
-from node.runtime.system import SystemClock
+from node.runtime.system_resources import SystemClock
 
 parse = BY_NAME["replication_targets"].parse
 TOKEN = "FwoG/ZX+Iv=="

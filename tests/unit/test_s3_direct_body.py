@@ -12,7 +12,7 @@ import pytest
 from node import limits
 from node.http.body_reader import DirectBodyReader
 from node.model.objects import Body
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.local_store import LocalStore
 from tests.fakes.s3_server import S3TestServer, listening
 from tests.unit.test_s3_wire import Answer, Wire, read_answer

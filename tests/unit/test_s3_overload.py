@@ -21,7 +21,7 @@ from node.http import connection
 from node.http.connection import HttpConnection
 from node.http.exchange import Exchange
 from node.http.server import HttpServer
-from node.s3.errors import refusal
+from node.s3.errors import bad_request_response
 from tests.fakes.s3_server import S3TestServer, listening
 from tests.unit.test_s3_wire import Wire, read_answer
 
@@ -206,7 +206,7 @@ async def _serve_and_stop(grace_s: float, release: bool) -> tuple[bytes, float]:
     world = S3TestServer()
     held = HeldStore(world)
     held.arrived = asyncio.Event()
-    server = HttpServer(world.app, "127.0.0.1", 0, refusal=refusal)
+    server = HttpServer(world.app, "127.0.0.1", 0, refusal=bad_request_response)
     await server.start()
     world.port = server.port
     await world.store.create_bucket("bucket", "root", deadline=world.deadline())
@@ -250,7 +250,7 @@ def test_connection_burst_is_accepted_in_few_loop_iterations(
     monkeypatch.setattr(HttpConnection, "connection_made", counted)
 
     async def crowd() -> int:
-        server = HttpServer(S3TestServer().app, "127.0.0.1", 0, refusal=refusal)
+        server = HttpServer(S3TestServer().app, "127.0.0.1", 0, refusal=bad_request_response)
         await server.start()
         clients = [socket.create_connection(("127.0.0.1", server.port)) for _ in range(64)]
         turns = 0
@@ -271,7 +271,9 @@ def test_a_port_that_is_taken_is_a_configuration_error() -> None:
         with socket.create_server(("127.0.0.1", 0)) as taken:
             port = taken.getsockname()[1]
             with pytest.raises(ConfigError, match=f"cannot listen on 127.0.0.1:{port}"):
-                await HttpServer(S3TestServer().app, "127.0.0.1", port, refusal=refusal).start()
+                await HttpServer(
+                    S3TestServer().app, "127.0.0.1", port, refusal=bad_request_response
+                ).start()
 
     asyncio.run(start())
 

@@ -40,7 +40,7 @@ def smartctl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 )
 def test_smart_status_is_parsed(smartctl: Path, answer: str, fails: bool | None) -> None:
     smartctl.write_text(answer)
-    assert asyncio.run(smart.expects_to_fail("/data/disk1")) is fails
+    assert asyncio.run(smart.predicts_failure("/data/disk1")) is fails
 
 
 async def test_without_smartctl_nothing_is_known(
@@ -48,7 +48,7 @@ async def test_without_smartctl_nothing_is_known(
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(smart, "device_of", lambda _path: "/dev/sdx")
-    assert await smart.expects_to_fail("/data/disk1") is None
+    assert await smart.predicts_failure("/data/disk1") is None
 
 
 def test_partition_resolves_to_its_disk(tmp_path: Path) -> None:

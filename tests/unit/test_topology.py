@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from node.cluster.bootstrap_rpc import ClusterDriveAccess, Handshake, WriteFormatRequest
-from node.cluster.topology import build_topology, compare, fingerprint, topology_hash
+from node.cluster.topology import build_topology, fingerprint, fingerprint_mismatches, topology_hash
 from node.drives.format import Format, PoolState, decode_format, encode_format
 from node.errors import ClientError, DriveFailed, HoldfastError, TargetFailed
 from node.protocol import drive_ops
@@ -64,7 +64,12 @@ async def test_single_node_has_one_set() -> None:
 async def test_equal_fingerprints_have_no_difference() -> None:
     cluster = await BootstrapCluster().form()
     replaced = cluster.with_drive("node1:9002", 0, "ab" * 16)
-    assert compare(fingerprint(cluster, "node1:9002"), fingerprint(replaced, "node2:9002")) == []
+    assert (
+        fingerprint_mismatches(
+            fingerprint(cluster, "node1:9002"), fingerprint(replaced, "node2:9002")
+        )
+        == []
+    )
 
 
 @pytest.mark.parametrize(
@@ -84,7 +89,7 @@ async def test_each_difference_is_named(change: dict[str, object], message: str)
     cluster = await BootstrapCluster().form()
     mine = fingerprint(cluster, "node1:9002")
     theirs = msgspec.structs.replace(fingerprint(cluster, "node2:9002"), **change)
-    (difference,) = compare(mine, theirs)
+    (difference,) = fingerprint_mismatches(mine, theirs)
     assert message in difference
 
 

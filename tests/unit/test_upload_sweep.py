@@ -13,7 +13,7 @@ from node.model.listings import CompletedPart
 from node.model.objects import NewObject
 from node.objects.upload_records import UploadRecords
 from node.quorum.lookup import Lookup
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import (
     REQUEST_TIMEOUT_S,
     InProcessCluster,

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from node.config.volumes import Volume, digest_of, node_names, parse_volumes, site_names
+from node.config.volumes import Volume, node_names, parse_volumes, site_names, volume_list_hash
 from node.errors import ConfigError
 
 
@@ -66,7 +66,7 @@ def test_sites_are_named_in_front_of_their_entries() -> None:
     assert str(volumes[0]) == "node1:9002/data=x/d1"
     plain = parse_volumes("node{1...2}:9002/data=x/d{1...2} [fd00::1]:9002/d{1...2}")
     assert site_names(plain) == {}
-    assert digest_of(plain) != digest_of(volumes)
+    assert volume_list_hash(plain) != volume_list_hash(volumes)
 
 
 def test_paths_are_normalized() -> None:

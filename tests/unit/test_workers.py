@@ -12,9 +12,9 @@ import pytest
 from node.app.workers import messages
 from node.app.workers.channel import Response, SocketChannel
 from node.app.workers.fork_server import ForkServer
-from node.app.workers.lock_owners import first_owner, owner_process
+from node.app.workers.lock_owners import first_owner_number, owner_process
 from node.app.workers.messages import MessageType
-from node.app.workers.relay import Relay, answer
+from node.app.workers.relay import Relay, handle_relayed_request
 from node.app.workers.shared_epoch_cache import SharedEpochCache
 from node.config import resources, workers
 from node.config.settings import load
@@ -123,7 +123,9 @@ async def test_relay_preserves_request_and_response() -> None:
         await send({"type": "http.response.body", "body": shown, "more_body": True})
         await send({"type": "http.response.body", "body": body})
 
-    here, _there = await pair({}, {MessageType.RELAY: lambda payload: answer(app, payload)})
+    here, _there = await pair(
+        {}, {MessageType.RELAY: lambda payload: handle_relayed_request(app, payload)}
+    )
     given = [
         {"type": "http.request", "body": b"a", "more_body": True},
         {"type": "http.request", "body": b"b"},
@@ -167,7 +169,10 @@ def test_written_epochs_are_forwarded_once() -> None:
 def test_lock_owner_ids_identify_their_process() -> None:
     service = 1 << 62
     for number in (0, 1, 2, 1 << 19):
-        for attempt in (first_owner(number) + 1, service + first_owner(number) + 12345):
+        for attempt in (
+            first_owner_number(number) + 1,
+            service + first_owner_number(number) + 12345,
+        ):
             assert owner_process(attempt) == number
 
 
@@ -181,7 +186,7 @@ def test_default_worker_count_is_limited_by_cores_and_memory(
 ) -> None:
     monkeypatch.setattr(resources, "cores", lambda: cores)
     count = workers.default_workers(memory_mib * MIB)
-    assert count == expected and not workers.memory_problem(count, memory_mib * MIB)
+    assert count == expected and not workers.memory_limit_error(count, memory_mib * MIB)
 
 
 @pytest.mark.parametrize(
@@ -247,7 +252,11 @@ def test_cgroup_limits_are_detected(monkeypatch, tmp_path, groups, files) -> Non
 @pytest.mark.parametrize("count", [2, 5, 16, 64])
 def test_the_memory_of_a_node_is_divided_among_its_workers(count: int) -> None:
     limit = MIN_MEMORY_BYTES + count * 128 * MIB
-    assert workers.memory_problem(count, limit) == "" != workers.memory_problem(count + 1, limit)
+    assert (
+        workers.memory_limit_error(count, limit)
+        == ""
+        != workers.memory_limit_error(count + 1, limit)
+    )
     plan = split_memory_limit(limit, count)
     whole = (count + 1) * plan.arena_bytes + count * (plan.request_bytes + WORKER_BYTES)
     assert whole <= limit - 144 * MIB

@@ -8,10 +8,10 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from node.xml_writer import EMPTY, element, fields, legal, rows
+from node.xml_writer import EMPTY, element, fields, replace_illegal_characters, rows
 
 
-@given(st.text().map(legal))
+@given(st.text().map(replace_illegal_characters))
 @example('</a><b c="d">&amp;%s\r\n')
 def test_text_never_becomes_markup(text: str) -> None:
     content = (element("a", text), fields(a=text), rows("<a>%s</a>", [text]))

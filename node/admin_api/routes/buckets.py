@@ -10,7 +10,7 @@ from iam.model import owner_shown
 from node import limits
 from node.admin_api import models
 from node.admin_api.access import AccessControl, Requester
-from node.admin_api.services import Services, deadline_of
+from node.admin_api.services import Services, request_deadline
 from node.buckets.quota import quota_of, set_quota
 from node.errors import HoldfastError
 from node.model.bucket_import import ImportOptions
@@ -18,7 +18,7 @@ from node.model.buckets import BucketInfo, BucketUsage, Quota
 from node.model.names import check_bucket_name
 
 
-async def with_usage(
+async def buckets_with_usage(
     services: Services, found: Sequence[BucketInfo], deadline: float
 ) -> tuple[models.Bucket, ...]:
     """Returns the buckets with their usage. Buckets are still returned if the usage is unavailable."""
@@ -29,7 +29,7 @@ async def with_usage(
         except HoldfastError as error:
             services.log.info("bucket usage unavailable", error=str(error))
     return tuple(
-        [await bucket_of(services, each, usage.get(each.name), deadline) for each in found]
+        [await bucket_model(services, each, usage.get(each.name), deadline) for each in found]
     )
 
 
@@ -37,15 +37,17 @@ async def visible_buckets(
     request: Request, services: Services, requester: Requester
 ) -> models.Buckets:
     """Returns the buckets visible to the requester, with details for those that they may list."""
-    deadline = deadline_of(request)
+    deadline = request_deadline(request)
     found = await services.data.buckets(request.scope, requester.caller, deadline=deadline)
-    detailed = await with_usage(services, [info for info, may_read in found if may_read], deadline)
+    detailed = await buckets_with_usage(
+        services, [info for info, may_read in found if may_read], deadline
+    )
     known = {bucket.name: bucket for bucket in detailed}
     names = (models.Bucket(name=b.name, created_s=b.created_s, owner="") for b, _ in found)
     return models.Buckets(buckets=tuple(known.get(each.name, each) for each in names))
 
 
-async def bucket_of(
+async def bucket_model(
     services: Services, info: BucketInfo, usage: BucketUsage | None, deadline: float
 ) -> models.Bucket:
     quota = quota_of(info.settings)
@@ -72,25 +74,25 @@ def add_bucket_routes(router: APIRouter, services: Services, access: AccessContr
     @router.get("/buckets", dependencies=[Depends(access.admin("ListBuckets"))])
     async def buckets(request: Request, after: str = "") -> models.Buckets:
         """Lists the buckets of all owners by name. To get the next page, pass the last name as `after`."""
-        deadline = deadline_of(request)
+        deadline = request_deadline(request)
         found = [
             each
             for each in await services.store.list_buckets(deadline=deadline)
             if each.name > after
         ]
         page = sorted(found, key=lambda each: each.name)[: limits.ADMIN_PAGE]
-        return models.Buckets(buckets=await with_usage(services, page, deadline))
+        return models.Buckets(buckets=await buckets_with_usage(services, page, deadline))
 
     @router.put("/buckets/{bucket}/quota", dependencies=[Depends(access.admin("SetBucketQuota"))])
     async def limit(request: Request, bucket: str, wanted: models.BucketQuota) -> models.Bucket:
         """Sets a bucket's quota. Existing objects are kept even if they exceed it."""
         check_bucket_name(bucket)
         quota = Quota(size_bytes=wanted.size_bytes, objects=wanted.objects)
-        deadline = deadline_of(request)
+        deadline = request_deadline(request)
         changed = await services.store.configure_bucket(
             bucket, lambda settings: set_quota(settings, quota), deadline=deadline
         )
-        return (await with_usage(services, [changed], deadline))[0]
+        return (await buckets_with_usage(services, [changed], deadline))[0]
 
     @router.post("/buckets/import", dependencies=[Depends(access.admin("ListBuckets"))])
     async def import_archive(
@@ -102,7 +104,7 @@ def add_bucket_routes(router: APIRouter, services: Services, access: AccessContr
         and locked.
         """
         requester = await access.authenticate(request)
-        archive, deadline = await request.body(), deadline_of(request)
+        archive, deadline = await request.body(), request_deadline(request)
         directory = await services.identity.directory(deadline=deadline)
 
         async def create_key(name: str) -> None:

@@ -12,12 +12,12 @@ from iam.model import Group as StoredGroup
 from iam.model import Role as StoredRole
 from node.admin_api import models
 from node.admin_api.access import AccessControl
-from node.admin_api.routes.identities import inline_names, page
+from node.admin_api.routes.identities import inline_policy_names, paginate
 from node.iam_api.local_client import AuthorizedDirectory
 
 
 # ---- conversion to JSON models ----------------------------------------------------------------------
-def group_of(allowed: AuthorizedDirectory, group: StoredGroup) -> models.Group:
+def group_model(allowed: AuthorizedDirectory, group: StoredGroup) -> models.Group:
     """Returns the group's model, without the members and policies that the caller may not list."""
     sees_members = allowed.may("iam:GetGroup", GroupName=group.name)
     sees_policies = allowed.may("iam:ListAttachedGroupPolicies", GroupName=group.name)
@@ -26,11 +26,11 @@ def group_of(allowed: AuthorizedDirectory, group: StoredGroup) -> models.Group:
         created_s=group.created_s,
         members=group.members if sees_members else None,
         policies=group.policies if sees_policies else None,
-        inline_policies=inline_names(allowed, "Group", group),
+        inline_policies=inline_policy_names(allowed, "Group", group),
     )
 
 
-def role_of(allowed: AuthorizedDirectory, role: StoredRole) -> models.Role:
+def role_model(allowed: AuthorizedDirectory, role: StoredRole) -> models.Role:
     """Returns the role's model, without the policies that the caller may not read."""
     reads = allowed.may("iam:GetRole", RoleName=role.name)
     sees_policies = allowed.may("iam:ListAttachedRolePolicies", RoleName=role.name)
@@ -41,7 +41,7 @@ def role_of(allowed: AuthorizedDirectory, role: StoredRole) -> models.Role:
         max_session_s=role.max_session_s,
         trust=json.loads(role.trust) if reads else None,
         policies=role.policies if sees_policies else None,
-        inline_policies=inline_names(allowed, "Role", role),
+        inline_policies=inline_policy_names(allowed, "Role", role),
     )
 
 
@@ -51,8 +51,8 @@ def add_group_routes(router: APIRouter, access: AccessControl) -> None:
     async def groups(request: Request, after: str = "") -> models.Groups:
         """Lists groups by name. To get the next page, pass the last name as `after`."""
         allowed = await access.identities(request, "iam:ListGroups")
-        found = page(allowed.directory.groups, after)
-        return models.Groups(groups=tuple(group_of(allowed, group) for group in found))
+        found = paginate(allowed.directory.groups, after)
+        return models.Groups(groups=tuple(group_model(allowed, group) for group in found))
 
     @router.post("/groups", status_code=201)
     async def create(request: Request, new: models.NewGroup) -> models.Group:
@@ -61,7 +61,7 @@ def add_group_routes(router: APIRouter, access: AccessControl) -> None:
         made = await allowed.change(
             lambda there: directories.add_group(there, new.name, now_s=allowed.now_s)
         )
-        return group_of(allowed, made.group_index[new.name])
+        return group_model(allowed, made.group_index[new.name])
 
     @router.delete("/groups/{name}", status_code=204)
     async def delete(request: Request, name: str) -> None:
@@ -104,8 +104,8 @@ def add_role_routes(router: APIRouter, access: AccessControl) -> None:
     async def roles(request: Request, after: str = "") -> models.Roles:
         """Lists roles by name. To get the next page, pass the last name as `after`."""
         allowed = await access.identities(request, "iam:ListRoles")
-        found = page(allowed.directory.roles, after)
-        return models.Roles(roles=tuple(role_of(allowed, role) for role in found))
+        found = paginate(allowed.directory.roles, after)
+        return models.Roles(roles=tuple(role_model(allowed, role) for role in found))
 
     @router.post("/roles", status_code=201)
     async def create(request: Request, new: models.NewRole) -> models.Role:
@@ -119,7 +119,7 @@ def add_role_routes(router: APIRouter, access: AccessControl) -> None:
             max_session_s=new.max_session_s,
         )
         made = await allowed.change(lambda there: directories.add_role(there, role))
-        return role_of(allowed, made.role_index[new.name])
+        return role_model(allowed, made.role_index[new.name])
 
     @router.delete("/roles/{name}", status_code=204)
     async def delete(request: Request, name: str) -> None:

@@ -19,7 +19,7 @@ from iam.model import User as StoredUser
 from node import limits
 from node.admin_api import models
 from node.admin_api.access import AccessControl
-from node.admin_api.services import Services, deadline_of
+from node.admin_api.services import Services, request_deadline
 from node.iam_api.local_client import AuthorizedDirectory
 from node.identity import archive_import
 
@@ -33,14 +33,16 @@ def add_identity_routes(router: APIRouter, services: Services, access: AccessCon
 
 
 # ---- conversion to JSON models ----------------------------------------------------------------------
-def inline_names(allowed: AuthorizedDirectory, kind: str, holder: Holder) -> tuple[str, ...] | None:
+def inline_policy_names(
+    allowed: AuthorizedDirectory, kind: str, holder: Holder
+) -> tuple[str, ...] | None:
     """Returns the names of the inline policies of a "User", "Group" or "Role", or None if listing them is denied."""
     if not allowed.may(f"iam:List{kind}Policies", **{f"{kind}Name": holder.name}):
         return None
     return tuple(policy.name for policy in holder.inline)
 
 
-def user_of(allowed: AuthorizedDirectory, user: StoredUser) -> models.User:
+def user_model(allowed: AuthorizedDirectory, user: StoredUser) -> models.User:
     """Returns the user's model, without the policies, groups and keys that the caller may not list."""
     sees_policies = allowed.may("iam:ListAttachedUserPolicies", UserName=user.name)
     sees_keys = allowed.may("iam:ListAccessKeys", UserName=user.name)
@@ -50,7 +52,7 @@ def user_of(allowed: AuthorizedDirectory, user: StoredUser) -> models.User:
         name=user.name,
         enabled=user.enabled,
         policies=user.policies if sees_policies else None,
-        inline_policies=inline_names(allowed, "User", user),
+        inline_policies=inline_policy_names(allowed, "User", user),
         groups=groups if sees_groups else None,
         keys=tuple(key.id for key in user.access_keys) if sees_keys else None,
         created_s=user.created_s,
@@ -58,24 +60,24 @@ def user_of(allowed: AuthorizedDirectory, user: StoredUser) -> models.User:
     )
 
 
-def users_of(allowed: AuthorizedDirectory) -> tuple[models.User, ...]:
+def user_models(allowed: AuthorizedDirectory) -> tuple[models.User, ...]:
     users = sorted(allowed.directory.users, key=lambda each: each.name)
-    return tuple(user_of(allowed, user) for user in users)
+    return tuple(user_model(allowed, user) for user in users)
 
 
-def policy_of(allowed: AuthorizedDirectory, policy: Policy) -> models.Policy:
+def policy_model(allowed: AuthorizedDirectory, policy: Policy) -> models.Policy:
     """Returns the policy's model, with its document if the caller may read it."""
     reads = allowed.may("iam:GetPolicyVersion", PolicyName=policy.name)
     document = json.loads(policy.document) if reads else None
     return models.Policy(name=policy.name, document=document, built_in=policy.built_in)
 
 
-def policies_of(allowed: AuthorizedDirectory) -> tuple[models.Policy, ...]:
+def policy_models(allowed: AuthorizedDirectory) -> tuple[models.Policy, ...]:
     policies = sorted(allowed.directory.policy_index.values(), key=lambda each: each.name)
-    return tuple(policy_of(allowed, policy) for policy in policies)
+    return tuple(policy_model(allowed, policy) for policy in policies)
 
 
-def page(names: Any, after: str) -> list[Any]:
+def paginate(names: Any, after: str) -> list[Any]:
     """Returns up to ADMIN_PAGE rows whose names sort after `after`, in name order."""
     rows = sorted((row for row in names if row.name > after), key=lambda row: row.name)
     return rows[: limits.ADMIN_PAGE]
@@ -87,8 +89,8 @@ def _add_users(router: APIRouter, access: AccessControl) -> None:
     async def users(request: Request, after: str = "") -> models.Users:
         """Lists users by name. To get the next page, pass the last name as `after`."""
         allowed = await access.identities(request, "iam:ListUsers")
-        found = page(allowed.directory.users, after)
-        return models.Users(users=tuple(user_of(allowed, user) for user in found))
+        found = paginate(allowed.directory.users, after)
+        return models.Users(users=tuple(user_model(allowed, user) for user in found))
 
     @router.post("/users", status_code=201)
     async def create(request: Request, new: models.NewUser) -> models.User:
@@ -97,7 +99,7 @@ def _add_users(router: APIRouter, access: AccessControl) -> None:
         made = await allowed.change(
             lambda directory: directories.add_user(directory, new.name, now_s=allowed.now_s)
         )
-        return user_of(allowed, made.user_index[new.name])
+        return user_model(allowed, made.user_index[new.name])
 
     @router.patch("/users/{name}")
     async def update(request: Request, name: str, change: models.UserChange) -> models.User:
@@ -106,7 +108,7 @@ def _add_users(router: APIRouter, access: AccessControl) -> None:
         made = await allowed.change(
             lambda directory: directories.set_user_enabled(directory, name, change.enabled)
         )
-        return user_of(allowed, made.user_index[name])
+        return user_model(allowed, made.user_index[name])
 
     @router.delete("/users/{name}", status_code=204)
     async def delete(request: Request, name: str) -> None:
@@ -132,7 +134,7 @@ def _add_attached(router: APIRouter, access: AccessControl) -> None:
 
 
 # ---- access keys ------------------------------------------------------------------------------------
-async def keys_of(
+async def access_key_models(
     allowed: AuthorizedDirectory, services: Services, name: str, *, deadline: float
 ) -> models.Keys:
     """Returns a user's access keys, with the time of last use if the caller may read it."""
@@ -163,7 +165,7 @@ def _add_keys(router: APIRouter, services: Services, access: AccessControl) -> N
     async def keys(request: Request, name: str) -> models.Keys:
         """Lists a user's access keys and when each was last used."""
         allowed = await access.identities(request, "iam:ListAccessKeys", UserName=name)
-        return await keys_of(allowed, services, name, deadline=deadline_of(request))
+        return await access_key_models(allowed, services, name, deadline=request_deadline(request))
 
     @router.post("/users/{name}/keys", status_code=201)
     async def create(request: Request, name: str, new: models.NewKey | None = None) -> models.Key:
@@ -210,8 +212,8 @@ def _add_policies(router: APIRouter, access: AccessControl) -> None:
     @router.get("/policies")
     async def policies(request: Request, after: str = "") -> models.Policies:
         allowed = await access.identities(request, "iam:ListPolicies")
-        found = page(allowed.directory.policy_index.values(), after)
-        return models.Policies(policies=tuple(policy_of(allowed, policy) for policy in found))
+        found = paginate(allowed.directory.policy_index.values(), after)
+        return models.Policies(policies=tuple(policy_model(allowed, policy) for policy in found))
 
     @router.post("/policies", status_code=201)
     async def put(request: Request, policy: models.Policy, replace: bool = True) -> models.Policy:
@@ -266,7 +268,11 @@ def _add_import(router: APIRouter, access: AccessControl) -> None:
         """Reimports the policies in an archive (the body) that an earlier version imported with wrong permissions."""
         allowed = await access.identities(request, "iam:ListUsers")
         archive = await request.body()
-        return _imported(await archive_import.correct(allowed, archive, root=root, dry_run=dry_run))
+        return _imported(
+            await archive_import.correct_imported_policies(
+                allowed, archive, root=root, dry_run=dry_run
+            )
+        )
 
 
 def _imported(found: archive_import.ImportResult) -> models.ImportResult:

@@ -7,7 +7,7 @@ from fastapi import APIRouter, Depends, Request
 from node.admin_api import models
 from node.admin_api.access import AccessControl
 from node.admin_api.models.migrations import MigrationTask
-from node.admin_api.services import Services, deadline_of
+from node.admin_api.services import Services, request_deadline
 
 
 def add_migration_routes(router: APIRouter, services: Services, access: AccessControl) -> None:
@@ -17,7 +17,7 @@ def add_migration_routes(router: APIRouter, services: Services, access: AccessCo
     async def list_all(request: Request) -> models.Migrations:
         """Lists all migrations with their progress."""
         return models.Migrations(
-            migrations=await services.migrations.migrations(deadline=deadline_of(request))
+            migrations=await services.migrations.migrations(deadline=request_deadline(request))
         )
 
     @router.get("/migrations/sources/{target}", dependencies=[Depends(starts)])
@@ -30,7 +30,7 @@ def add_migration_routes(router: APIRouter, services: Services, access: AccessCo
         """Returns which settings a migration would copy or lose, without changing anything."""
         requester = await access.authenticate(request)
         return await services.migrations.plan(
-            request.scope, requester.caller, wanted, deadline=deadline_of(request)
+            request.scope, requester.caller, wanted, deadline=request_deadline(request)
         )
 
     @router.post("/migrations", status_code=201, dependencies=[Depends(starts)])
@@ -38,18 +38,20 @@ def add_migration_routes(router: APIRouter, services: Services, access: AccessCo
         """Creates the bucket and starts copying from the source. Clients can use the bucket immediately."""
         requester = await access.authenticate(request)
         return await services.migrations.begin(
-            request.scope, requester.caller, wanted, deadline=deadline_of(request)
+            request.scope, requester.caller, wanted, deadline=request_deadline(request)
         )
 
     @router.get("/migrations/{bucket}", dependencies=[Depends(may_read)])
     async def one(request: Request, bucket: str) -> models.Migration:
         """Returns a migration's progress and the results of its last tasks."""
-        return await services.migrations.migration(bucket, deadline=deadline_of(request))
+        return await services.migrations.migration(bucket, deadline=request_deadline(request))
 
     @router.post("/migrations/{bucket}/pause", dependencies=[Depends(starts)])
     async def pause(request: Request, bucket: str, wanted: models.Pause) -> models.Migration:
         """Pauses or resumes a migration on all nodes. The setting survives restarts."""
-        return await services.migrations.pause(bucket, wanted.paused, deadline=deadline_of(request))
+        return await services.migrations.pause(
+            bucket, wanted.paused, deadline=request_deadline(request)
+        )
 
     @router.post("/migrations/{bucket}/tasks/{task}", dependencies=[Depends(starts)])
     async def start_task(
@@ -63,7 +65,7 @@ def add_migration_routes(router: APIRouter, services: Services, access: AccessCo
             bucket,
             task,
             wanted or MigrationTask(),
-            deadline=deadline_of(request),
+            deadline=request_deadline(request),
         )
 
     @router.post(
@@ -73,4 +75,6 @@ def add_migration_routes(router: APIRouter, services: Services, access: AccessCo
         request: Request, bucket: str, wanted: models.FinishMigration
     ) -> models.Migration:
         """Finishes a migration. The bucket becomes an ordinary one and no longer reads from the source."""
-        return await services.migrations.finish(bucket, wanted.force, deadline=deadline_of(request))
+        return await services.migrations.finish(
+            bucket, wanted.force, deadline=request_deadline(request)
+        )

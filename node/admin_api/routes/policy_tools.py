@@ -12,7 +12,7 @@ from iam.model import iam_arn
 from iam.new_policies import parse_new
 from node.admin_api import models
 from node.admin_api.access import AccessControl
-from node.admin_api.services import Services, deadline_of
+from node.admin_api.services import Services, request_deadline
 
 _BUCKETS = "arn:aws:s3:::"
 
@@ -24,7 +24,7 @@ def add_policy_tools(router: APIRouter, services: Services, access: AccessContro
         allowed = await access.identities(request, "iam:ListPolicies")
         requester = await access.authenticate(request)
         buckets = await services.data.buckets(
-            request.scope, requester.caller, deadline=deadline_of(request)
+            request.scope, requester.caller, deadline=request_deadline(request)
         )
         names = [_BUCKETS + info.name for info, _ in buckets]
         directory = allowed.directory

@@ -17,11 +17,11 @@ from node.admin_api import models
 from node.admin_api.access import AccessControl
 from node.admin_api.routes.buckets import add_bucket_routes
 from node.admin_api.routes.groups import add_group_routes, add_role_routes
-from node.admin_api.routes.identities import add_identity_routes, page
+from node.admin_api.routes.identities import add_identity_routes, paginate
 from node.admin_api.routes.migrations import add_migration_routes
 from node.admin_api.routes.policy_tools import add_policy_tools
 from node.admin_api.runbooks import runbook
-from node.admin_api.services import Services, deadline_of
+from node.admin_api.services import Services, request_deadline
 from node.errors import CodedError
 
 PREFIX = "/admin/v1"
@@ -99,7 +99,7 @@ def _add_recent(router: APIRouter, services: Services, access: AccessControl) ->
     @router.get("/history", dependencies=[Depends(access.admin("GetCluster"))])
     async def history(request: Request, node: str = "", hours: bool = False) -> models.History:
         """Returns requests, errors, latency and throughput for the last 30 minutes, or 12 hours with `hours`."""
-        return await view.history(node, coarse=hours, deadline=deadline_of(request))
+        return await view.history(node, coarse=hours, deadline=request_deadline(request))
 
     @router.get("/logs", dependencies=[Depends(access.admin("GetLogs"))])
     async def logs(
@@ -109,7 +109,7 @@ def _add_recent(router: APIRouter, services: Services, access: AccessControl) ->
         level: models.LogLevel = "debug",
     ) -> models.Log:
         """Returns recent log lines of a node (default: this one) at `level` or above."""
-        return await view.log(node, after, level, deadline=deadline_of(request))
+        return await view.log(node, after, level, deadline=request_deadline(request))
 
     @router.get("/trace", dependencies=[Depends(access.admin("GetTrace"))])
     async def trace(
@@ -121,7 +121,7 @@ def _add_recent(router: APIRouter, services: Services, access: AccessControl) ->
     ) -> models.Trace:
         """Returns recent S3 requests of a node. `failed` and `slow` select requests that match either filter."""
         return await view.trace(
-            node, after, failed=failed, slow=slow, deadline=deadline_of(request)
+            node, after, failed=failed, slow=slow, deadline=request_deadline(request)
         )
 
 
@@ -136,12 +136,12 @@ def _add_repair(router: APIRouter, services: Services, access: AccessControl) ->
     @router.post("/heal", dependencies=[Depends(access.admin("PauseRepair"))])
     async def pause(request: Request, wanted: models.Pause) -> models.Repair:
         """Pauses or resumes repair on all nodes."""
-        return await view.pause_repair(wanted.paused, deadline=deadline_of(request))
+        return await view.pause_repair(wanted.paused, deadline=request_deadline(request))
 
     @router.get("/heal/census", dependencies=[Depends(access.admin("GetCensus"))])
     async def census(request: Request) -> models.RedundancyScan:
         """Runs a redundancy scan and waits for it. It reads every catalog, so use POST on large clusters."""
-        return await view.census(deadline=deadline_of(request))
+        return await view.census(deadline=request_deadline(request))
 
     @router.post("/heal/census", dependencies=[Depends(access.admin("StartCensus"))])
     async def start_census() -> models.RedundancyScan:
@@ -156,7 +156,7 @@ def _add_repair(router: APIRouter, services: Services, access: AccessControl) ->
     @router.post("/heal/scrub", dependencies=[Depends(access.admin("StartScrub"))])
     async def start_scrub(request: Request) -> models.Scrub:
         """Starts a background scrub, which reads all data on all drives and repairs any corruption."""
-        return await view.start_scrub(deadline=deadline_of(request))
+        return await view.start_scrub(deadline=request_deadline(request))
 
     @router.get("/heal/scrub", dependencies=[Depends(access.admin("GetScrub"))])
     async def scrub() -> models.Scrub:
@@ -170,16 +170,16 @@ def _add_replication(router: APIRouter, services: Services, access: AccessContro
     @router.get("/replication/{bucket}", dependencies=[Depends(access.admin("GetReplication"))])
     async def replication(request: Request, bucket: str) -> models.Replication:
         """Returns a bucket's replication backlog and resync progress."""
-        return await view.replication(bucket, deadline=deadline_of(request))
+        return await view.replication(bucket, deadline=request_deadline(request))
 
     @router.post(
         "/replication/{bucket}/resync", dependencies=[Depends(access.admin("StartResync"))]
     )
     async def resync(request: Request, bucket: str) -> models.Replication:
         """Starts replicating all matching versions that the destinations are missing. Does not wait for it."""
-        await view.replication(bucket, deadline=deadline_of(request))  # fails without rules
-        await services.store.resync(bucket, deadline=deadline_of(request))
-        return await view.replication(bucket, deadline=deadline_of(request))
+        await view.replication(bucket, deadline=request_deadline(request))  # fails without rules
+        await services.store.resync(bucket, deadline=request_deadline(request))
+        return await view.replication(bucket, deadline=request_deadline(request))
 
 
 def _add_locks_and_drives(router: APIRouter, services: Services, access: AccessControl) -> None:
@@ -191,7 +191,7 @@ def _add_locks_and_drives(router: APIRouter, services: Services, access: AccessC
         return models.Locks(locks=view.locks(after))
 
     async def release(request: Request, resource: str) -> None:
-        if not await view.release_lock(resource, deadline=deadline_of(request)):
+        if not await view.release_lock(resource, deadline=request_deadline(request)):
             raise CodedError("NoSuchLock", f"no lock is held on {resource}")
 
     @router.delete("/locks", status_code=204, dependencies=[Depends(access.admin("ReleaseLock"))])
@@ -211,7 +211,7 @@ def _add_locks_and_drives(router: APIRouter, services: Services, access: AccessC
     )
     async def accept(request: Request, wanted: models.DriveToAccept) -> None:
         """Accepts an empty directory as a drive and starts rebuilding it."""
-        await view.accept_drive(wanted.node, wanted.path, deadline=deadline_of(request))
+        await view.accept_drive(wanted.node, wanted.path, deadline=request_deadline(request))
 
     @router.post(
         "/drives/rebuild", status_code=204, dependencies=[Depends(access.admin("RebuildDrive"))]
@@ -219,7 +219,7 @@ def _add_locks_and_drives(router: APIRouter, services: Services, access: AccessC
     async def rebuild(request: Request, wanted: models.DriveToAccept) -> None:
         """Rebuilds a drive whose catalog is corrupt or missing. Its old contents are moved aside."""
         await view.accept_drive(
-            wanted.node, wanted.path, rebuild=True, deadline=deadline_of(request)
+            wanted.node, wanted.path, rebuild=True, deadline=request_deadline(request)
         )
 
 
@@ -234,7 +234,7 @@ def _add_pools(router: APIRouter, services: Services, access: AccessControl) -> 
     @router.post("/pools", dependencies=[Depends(access.admin("AddPool"))])
     async def add(request: Request, wanted: models.NewPool) -> models.Pools:
         """Adds the first configured pool that is not yet in the cluster. Objects are rebalanced in the background."""
-        return await view.add_pool(wanted.parity, deadline=deadline_of(request))
+        return await view.add_pool(wanted.parity, deadline=request_deadline(request))
 
     @router.post("/pools/{number}/drain", dependencies=[Depends(access.admin("DrainPool"))])
     async def drain(
@@ -242,12 +242,12 @@ def _add_pools(router: APIRouter, services: Services, access: AccessControl) -> 
     ) -> models.Pools:
         """Moves all objects of a pool to the other pools."""
         force = wanted is not None and wanted.force
-        return await view.drain_pool(number, force=force, deadline=deadline_of(request))
+        return await view.drain_pool(number, force=force, deadline=request_deadline(request))
 
     @router.delete("/pools/{number}", dependencies=[Depends(access.admin("RemovePool"))])
     async def remove(request: Request, number: int) -> models.Pools:
         """Removes a drained, empty pool."""
-        return await view.remove_pool(number, deadline=deadline_of(request))
+        return await view.remove_pool(number, deadline=request_deadline(request))
 
 
 def _add_nodes(router: APIRouter, services: Services, access: AccessControl) -> None:
@@ -256,12 +256,12 @@ def _add_nodes(router: APIRouter, services: Services, access: AccessControl) -> 
     @router.get("/nodes/standing", dependencies=[Depends(access.admin("GetStanding"))])
     async def standing(request: Request, node: str) -> models.NodeReadiness:
         """Returns a node's incarnation and whether it accepts writes, as reported by that node."""
-        return await view.readiness(node, deadline=deadline_of(request))
+        return await view.readiness(node, deadline=request_deadline(request))
 
     @router.get("/nodes/diagnosis", dependencies=[Depends(access.admin("GetDiagnosis"))])
     async def diagnosis(request: Request, node: str) -> models.SupportBundle:
         """Returns a node's support bundle, with secrets redacted."""
-        return await view.diagnosis(node, deadline=deadline_of(request))
+        return await view.diagnosis(node, deadline=request_deadline(request))
 
     @router.post(
         "/nodes/restart", status_code=202, dependencies=[Depends(access.admin("RestartNode"))]
@@ -269,20 +269,20 @@ def _add_nodes(router: APIRouter, services: Services, access: AccessControl) -> 
     async def restart(request: Request, wanted: models.NodeToStop) -> models.NodeReadiness:
         """Restarts a node gracefully. It has restarted when its incarnation differs from the one returned."""
         return await view.stop_node(
-            wanted.node, restart=True, force=wanted.force, deadline=deadline_of(request)
+            wanted.node, restart=True, force=wanted.force, deadline=request_deadline(request)
         )
 
     @router.post("/nodes/stop", status_code=202, dependencies=[Depends(access.admin("StopNode"))])
     async def stop(request: Request, wanted: models.NodeToStop) -> models.NodeReadiness:
         """Stops a node gracefully, as SIGTERM does, with exit code 0."""
         return await view.stop_node(
-            wanted.node, restart=False, force=wanted.force, deadline=deadline_of(request)
+            wanted.node, restart=False, force=wanted.force, deadline=request_deadline(request)
         )
 
     @router.post("/nodes/replace", dependencies=[Depends(access.admin("ReplaceNode"))])
     async def replace(request: Request, wanted: models.NodeToReplace) -> models.Pools:
         """Assigns the slots of an offline node to a new node and starts rebuilding its drives."""
-        return await view.replace_node(wanted.old, wanted.new, deadline=deadline_of(request))
+        return await view.replace_node(wanted.old, wanted.new, deadline=request_deadline(request))
 
 
 # ---- master keys and accounts ---------------------------------------------------------------------
@@ -293,7 +293,7 @@ def _add_master_keys(router: APIRouter, services: Services, access: AccessContro
 
     @router.get("/master-keys", dependencies=[Depends(access.admin("kms:ListKeys"))])
     async def master_keys(request: Request) -> models.MasterKeys:
-        directory = await services.identity.directory(deadline=deadline_of(request))
+        directory = await services.identity.directory(deadline=request_deadline(request))
         return models.MasterKeys(master_keys=tuple(map(shown, directory.master_keys)))
 
     @router.post(
@@ -303,7 +303,7 @@ def _add_master_keys(router: APIRouter, services: Services, access: AccessContro
         """Creates a master key. An existing key of the same name is left unchanged."""
         return shown(
             await services.identity.changes.create_master_key(
-                new.name, deadline=deadline_of(request)
+                new.name, deadline=request_deadline(request)
             )
         )
 
@@ -314,7 +314,7 @@ def _add_master_keys(router: APIRouter, services: Services, access: AccessContro
         """Adds a key version for new objects. Existing objects remain readable."""
         return shown(
             await services.identity.changes.rotate_master_key(
-                wanted.name, deadline=deadline_of(request)
+                wanted.name, deadline=request_deadline(request)
             )
         )
 
@@ -326,12 +326,14 @@ def _add_master_keys(router: APIRouter, services: Services, access: AccessContro
     @router.post("/master-keys/usage", dependencies=[Depends(access.admin("kms:DescribeKey"))])
     async def usage(request: Request, wanted: models.KeyScanRequest) -> models.KeyScanResult:
         """Counts the next objects under a Vault key by key version. Repeat it until `next` is null."""
-        return await services.view.key_step(wanted, rewrap=False, deadline=deadline_of(request))
+        return await services.view.key_step(
+            wanted, rewrap=False, deadline=request_deadline(request)
+        )
 
     @router.post("/master-keys/rewrap", dependencies=[Depends(access.admin("kms:ReEncryptFrom"))])
     async def rewrap(request: Request, wanted: models.KeyScanRequest) -> models.KeyScanResult:
         """Rewraps the next objects with the newest version of a Vault key. Repeat it until `next` is null."""
-        return await services.view.key_step(wanted, rewrap=True, deadline=deadline_of(request))
+        return await services.view.key_step(wanted, rewrap=True, deadline=request_deadline(request))
 
 
 def _add_accounts(router: APIRouter, services: Services, access: AccessControl) -> None:
@@ -339,7 +341,7 @@ def _add_accounts(router: APIRouter, services: Services, access: AccessControl) 
     @router.get("/accounts", dependencies=[Depends(access.admin("organizations:ListAccounts"))])
     async def accounts(request: Request, after: str = "") -> models.Accounts:
         """Lists accounts by name, except the default account."""
-        directory = await services.identity.directory(deadline=deadline_of(request))
+        directory = await services.identity.directory(deadline=request_deadline(request))
         return models.Accounts(
             accounts=tuple(
                 models.Account(
@@ -349,7 +351,7 @@ def _add_accounts(router: APIRouter, services: Services, access: AccessControl) 
                     access_keys=tuple(key.id for key in each.access_keys),
                     created_s=each.created_s,
                 )
-                for each in page(directory.accounts, after)
+                for each in paginate(directory.accounts, after)
             )
         )
 
@@ -361,7 +363,7 @@ def _add_accounts(router: APIRouter, services: Services, access: AccessControl) 
     async def create(request: Request, new: models.NewAccount) -> models.AccountKey:
         """Creates an account with an access key that has full access to it. The secret is returned only once."""
         made = await services.identity.changes.create_account(
-            new.name, deadline=deadline_of(request)
+            new.name, deadline=request_deadline(request)
         )
         key = made.access_keys[0]
         return models.AccountKey(
@@ -379,4 +381,4 @@ def _add_accounts(router: APIRouter, services: Services, access: AccessControl) 
     )
     async def delete(request: Request, name: str) -> None:
         """Deletes an account and its keys. Its buckets remain accessible to root, and to the account if recreated."""
-        await services.identity.changes.delete_account(name, deadline=deadline_of(request))
+        await services.identity.changes.delete_account(name, deadline=request_deadline(request))

@@ -10,7 +10,7 @@ from locks.driver import LockService
 from locks.messages import Owner
 from locks.policy import LockPolicy
 from node.app.host import Host
-from node.app.workers.lock_owners import LOCK_SERVICE_OWNERS, first_owner
+from node.app.workers.lock_owners import LOCK_SERVICE_OWNERS, first_owner_number
 from node.buckets.listing import Lister
 from node.buckets.registry import BucketRegistry
 from node.buckets.system_documents import Documents
@@ -18,7 +18,7 @@ from node.cluster.lock_server import LockServer
 from node.cluster.topology import Topology
 from node.limits import LOCK_ATTEMPT_S, LOCK_LATE_S, LOCK_LEASE_S, LOCK_REFRESH_S
 from node.observe.failure_prediction import AvoidanceLevel
-from node.protocol.epoch import Attempts
+from node.protocol.epoch import AttemptIdGenerator
 from node.quorum.coordinator import Coordinator
 from node.quorum.erasure_sets import Cluster, LocalState
 from node.quorum.group_commit import GroupCommitter
@@ -49,7 +49,7 @@ class DataPath:
 
 
 def build_lock_service(node: Host, topology: Topology, locks: LockServer) -> LockService:
-    owners = itertools.count(LOCK_SERVICE_OWNERS + first_owner(node.number) + 1)
+    owners = itertools.count(LOCK_SERVICE_OWNERS + first_owner_number(node.number) + 1)
     return LockService(
         locks.transport,
         node.clock,
@@ -102,10 +102,10 @@ def build_data_path(node: Host, cluster: Cluster, lock_service: LockService) -> 
         epochs,
         node.incarnation,
         node.metrics.locks,
-        first_owner(node.number),
+        first_owner_number(node.number),
     )
     # Random, because an incarnation can repeat after the clock is set back.
-    attempts = Attempts(cluster.me, int.from_bytes(node.rng.bytes(6), "big"))
+    attempts = AttemptIdGenerator(cluster.me, int.from_bytes(node.rng.bytes(6), "big"))
     writer = Coordinator(cluster, lookup, key_locks, epochs, attempts, node.metrics.quorum)
     body_writer = BodyWriter(cluster, gate, arena, node.cpu, node.rng)
     documents = Documents(cluster, lookup, writer, node.rng)

@@ -7,7 +7,7 @@ from node.app.host import Host
 from node.buckets import event_outbox
 from node.buckets.throttle import Throttle
 from node.object_jobs.cold_storage import ColdStorage
-from node.object_jobs.event_delivery import Delivery
+from node.object_jobs.event_delivery import DeliveryJob
 from node.object_jobs.inventory import InventoryJob
 from node.object_jobs.lifecycle import Lifecycle
 from node.object_jobs.replicator import Replicator
@@ -63,8 +63,8 @@ def build_inventories(
     )
 
 
-def build_notifications(node: Host, path: DataPath) -> Delivery:
-    return Delivery(
+def build_notifications(node: Host, path: DataPath) -> DeliveryJob:
+    return DeliveryJob(
         path.cluster,
         path.documents,
         path.lister,
@@ -80,9 +80,9 @@ def build_notifications(node: Host, path: DataPath) -> Delivery:
 
 def build_replication(
     node: Host, path: DataPath, objects: ObjectStore, replicator: Replicator, throttle: Throttle
-) -> tuple[Delivery, Resync]:
+) -> tuple[DeliveryJob, Resync]:
     log, walks = get_logger("holdfast.replication"), objects.cases.events.walks
-    replication = Delivery(
+    replication = DeliveryJob(
         path.cluster,
         path.documents,
         path.lister,

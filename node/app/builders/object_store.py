@@ -15,7 +15,7 @@ from node.buckets.version_listing import VersionLister
 from node.identity.kms.client import TransitClient
 from node.identity.kms.keys import VaultKeys
 from node.identity.kms.token import TokenRenewer
-from node.object_jobs.cold_transfer import ColdReads
+from node.object_jobs.cold_transfer import ColdRangeReader
 from node.objects.batch_delete import BatchDeleter
 from node.objects.batch_delete_versions import VersionBatchDeleter
 from node.objects.commits import ObjectCommitter
@@ -27,13 +27,13 @@ from node.objects.store import ObjectStore, UseCases
 from node.objects.upload_records import UploadRecords
 from node.objects.use_cases.buckets import BucketOperations
 from node.objects.use_cases.cold_storage import ColdStorageOperations
-from node.objects.use_cases.deleting import Deletes
+from node.objects.use_cases.deleting import DeleteOperations
 from node.objects.use_cases.events import EventQueue
 from node.objects.use_cases.metadata import MetadataUpdates
-from node.objects.use_cases.multipart_uploads import Uploads
-from node.objects.use_cases.reading import Reads
+from node.objects.use_cases.multipart_uploads import MultipartOperations
+from node.objects.use_cases.reading import ReadOperations
 from node.objects.use_cases.replication import ReplicationQueue
-from node.objects.use_cases.writing import Writes
+from node.objects.use_cases.writing import WriteOperations
 from node.objects.versions import Versions
 from node.observe.log import get_logger
 from node.quorum.erasure_sets import Cluster
@@ -102,7 +102,7 @@ def build_object_store(
         versions,
         encrypter,
         path.sources,
-        ColdReads(endpoints),
+        ColdRangeReader(endpoints),
         node.metrics.integrity,
     )
     object_lock = ObjectLock(node.clock, path.documents)
@@ -113,7 +113,7 @@ def build_object_store(
     queue = ReplicationQueue(
         cluster, Outbox(cluster, path.documents, node.rng, event_outbox.REPLICATION)
     )
-    writes = Writes(cluster, path.body_writer, buckets, encrypter, commits, reader, quotas)
+    writes = WriteOperations(cluster, path.body_writer, buckets, encrypter, commits, reader, quotas)
     revisions = MetadataUpdates(
         cluster,
         path.writer,
@@ -132,10 +132,10 @@ def build_object_store(
             buckets=BucketOperations(cluster, path.lister, buckets, uploads, usages),
             lister=path.lister,
             version_lister=VersionLister(path.lister),
-            reads=Reads(cluster, path.lookup, versions, reader),
+            reads=ReadOperations(cluster, path.lookup, versions, reader),
             writes=writes,
-            uploads=Uploads(buckets, multipart, uploads, commits, reader, quotas),
-            deletes=Deletes(cluster, buckets, removals, versions, commits, object_lock),
+            uploads=MultipartOperations(buckets, multipart, uploads, commits, reader, quotas),
+            deletes=DeleteOperations(cluster, buckets, removals, versions, commits, object_lock),
             revisions=revisions,
             cold=ColdStorageOperations(cluster, path.body_writer, versions, reader, revisions),
             events=EventQueue(cluster, buckets, versions, events, scans, queue, revisions),

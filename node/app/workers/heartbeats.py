@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from node.runtime.ports import HeartbeatSender
+from node.runtime.interfaces import HeartbeatSender
 
 
 class ForwardingHeartbeatSender:

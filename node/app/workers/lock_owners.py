@@ -6,7 +6,7 @@ _BITS = 40
 LOCK_SERVICE_OWNERS = 1 << 62  # keeps the lock service's numbers apart from the coordinator's
 
 
-def first_owner(number: int) -> int:
+def first_owner_number(number: int) -> int:
     """Returns the start of the range of the process with this number."""
     return number << _BITS
 

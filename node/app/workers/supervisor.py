@@ -23,7 +23,7 @@ from node.app.workers.channel import MessageChannel, Response
 from node.app.workers.environment import WorkerEnvironment, WorkerHandle
 from node.app.workers.lock_owners import owner_process
 from node.app.workers.messages import MessageType
-from node.app.workers.relay import answer as answer_relayed
+from node.app.workers.relay import handle_relayed_request as answer_relayed
 from node.app.workers.shared_epoch_cache import SharedEpochCache
 from node.buckets.registry import BucketRegistry
 from node.buckets.throttle import Throttle
@@ -45,7 +45,7 @@ from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.memory_usage import shared_bytes
 from node.runtime.scheduling import aligned_delay
 from node.s3.app import S3App
-from node.status import ports
+from node.status import interfaces
 from node.storage_engine.worker_handoff import MAX_CALLERS
 
 WORKER_TICK_S = 0.1  # between state updates to the workers
@@ -57,14 +57,14 @@ _LONG_BACKOFF_S = 1.0  # longer than clients should wait for a replacement
 _NOTIFY_TIMEOUT_S = BUCKET_NOTIFY_TIMEOUT_S - 1.0
 
 
-class Engine(ports.Engine, Protocol):
+class Engine(interfaces.Engine, Protocol):
     """The parts of node.app.engine.Engine that the supervisor uses."""
 
     buckets: BucketRegistry
     throttle: Throttle
 
 
-class Host(ports.Node, Protocol):
+class Host(interfaces.Node, Protocol):
     """The parts of node.app.compose.Node that the supervisor uses."""
 
     s3: S3App

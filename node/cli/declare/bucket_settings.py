@@ -77,7 +77,7 @@ class BucketClient:
             if error.status == 404 and "NoSuchBucket:" not in str(error):
                 return {}
             raise
-        found: Table = json.loads(answer) if not root else table_of(fromstring(answer))
+        found: Table = json.loads(answer) if not root else xml_to_table(fromstring(answer))
         return {} if equivalent(found, _DEFAULTS.get(setting, {})) else found
 
     def put(self, bucket: str, setting: str, table: Table) -> None:
@@ -87,9 +87,9 @@ class BucketClient:
         if not root:
             data = json.dumps(table).encode()
         else:
-            data = tostring(element_of(root, table), encoding="utf-8", xml_declaration=True)
+            data = tostring(table_to_xml(root, table), encoding="utf-8", xml_declaration=True)
         if not table and setting in _DEFAULTS:
-            data = tostring(element_of(root, _DEFAULTS[setting]))
+            data = tostring(table_to_xml(root, _DEFAULTS[setting]))
         elif not table and setting not in ("versioning", "notifications", "logging"):
             method, data = "DELETE", b""
         self._request(method, _path(bucket), ((address, ""),), data)
@@ -114,7 +114,7 @@ def _path(bucket: str) -> str:
 
 
 # ---- XML and tables ------------------------------------------------------------------------------------
-def element_of(name: str, table: Table) -> Element:
+def table_to_xml(name: str, table: Table) -> Element:
     """Converts a table to an XML document with the root element `name`."""
     root = Element(name, {"xmlns": _NAMESPACE})
     _add_children(root, table)
@@ -130,12 +130,12 @@ def _add_children(parent: Element, value: Any) -> None:
         parent.text = _text(value)
 
 
-def table_of(element: Element) -> Table:
+def xml_to_table(element: Element) -> Table:
     """Converts the children of an XML element to a table."""
     found: Table = {}
     for child in element:
         name = child.tag.rpartition("}")[2]
-        value = table_of(child) if len(child) else _value(child.text or "")
+        value = xml_to_table(child) if len(child) else _value(child.text or "")
         if name in _REPEATABLE or name in found:
             before = found.get(name, [])
             found[name] = [*(before if isinstance(before, list) else [before]), value]

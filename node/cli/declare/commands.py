@@ -23,7 +23,7 @@ from node.cli.admin_requests import ConsoleOption, Endpoint, call_api, fetch_all
 from node.cli.archive_import import DryRun
 from node.cli.client import ClientConfig, RequestFailed, load_client_config, send_signed
 from node.cli.declare.bucket_settings import SETTINGS, BucketClient, Table, equivalent
-from node.cli.declare.config_file import Bucket, DesiredState, Key, User, read, secret_of
+from node.cli.declare.config_file import Bucket, DesiredState, Key, User, read, resolve_secret
 from node.config.sources import environment
 from node.errors import ConfigError
 
@@ -66,7 +66,7 @@ def apply(
     """Create or update the users, keys, policies and buckets in a file. Everything else is left unchanged."""
     wanted = read(file)
     cluster = CurrentState(_access(endpoint, console), endpoint, console)
-    steps = list(steps_for(wanted, cluster, file))
+    steps = list(plan_changes(wanted, cluster, file))
     for number, step in enumerate(steps):
         if not dry_run:
             try:
@@ -81,7 +81,9 @@ def apply(
         typer.echo(f"Dry run: nothing was changed. These {len(steps)} steps would be applied.")
 
 
-def steps_for(wanted: DesiredState, cluster: CurrentState, file: Path) -> Iterator[PlannedChange]:
+def plan_changes(
+    wanted: DesiredState, cluster: CurrentState, file: Path
+) -> Iterator[PlannedChange]:
     """Yields the necessary steps in dependency order. Raises ConfigError if a new key has no secret."""
     for name, document in wanted.policies.items():
         existing = cluster.policies.get(name)
@@ -109,7 +111,7 @@ def _steps_for_user(
     keys = cluster.keys_of(name) if existing else {}
     for key in user.keys:
         if key.id not in keys:
-            secret = secret_of(key, file)
+            secret = resolve_secret(key, file)
             if not secret:
                 raise ConfigError(
                     f"{file}: the access key {key.id} of {name} does not exist, and the file "

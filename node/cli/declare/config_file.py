@@ -147,7 +147,7 @@ def _refuse_unknown(where: str, table: Table, known: Iterable[str]) -> None:
             raise ValueError(f"{where} has the unknown key {name!r}; did you mean {near}?")
 
 
-def secret_of(key: Key, config_path: Path) -> str:
+def resolve_secret(key: Key, config_path: Path) -> str:
     """Returns the key's secret, or "" if the file gives none. `secret_file` is relative to the configuration file."""
     if not key.secret_file:
         return key.secret

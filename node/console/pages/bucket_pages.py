@@ -9,7 +9,7 @@ from fastapi.responses import RedirectResponse, Response
 
 from iam.errors import AuthError
 from node.admin_api.routes.buckets import visible_buckets
-from node.admin_api.services import deadline_of
+from node.admin_api.services import request_deadline
 from node.console.objects import list_page
 from node.console.pages.rendering import MenuEntry, PageRouter, Pages
 
@@ -52,7 +52,11 @@ def add_pages(router: PageRouter, pages: Pages) -> None:
         """Renders the settings page. Its script reads each setting with a separately authorized S3 operation."""
         requester = await access.authenticate(request)
         await services.data.perform(
-            request.scope, requester.caller, "HeadBucket", bucket, deadline=deadline_of(request)
+            request.scope,
+            requester.caller,
+            "HeadBucket",
+            bucket,
+            deadline=request_deadline(request),
         )
         may_limit = access.may(request, requester, "admin:SetBucketQuota")
         return pages.render(request, "settings.html", requester, bucket=bucket, may_limit=may_limit)

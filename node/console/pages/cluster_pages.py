@@ -10,9 +10,9 @@ from fastapi.responses import Response
 
 from node.admin_api import models, runbooks
 from node.admin_api.routes.router import active_alerts, cluster_status
-from node.admin_api.services import Services, deadline_of
+from node.admin_api.services import Services, request_deadline
 from node.console import health_summary
-from node.console.pages.rendering import MenuEntry, PageRouter, Pages, clock_time
+from node.console.pages.rendering import MenuEntry, PageRouter, Pages, format_utc_time
 from node.errors import CodedError, HoldfastError
 from node.model.replication import REPLICATION
 
@@ -54,7 +54,7 @@ def _add_health(router: PageRouter, pages: Pages) -> None:
             summary=health_summary.summarize(status),
             stale_s=health_summary.STALE_S,
             may=may,
-            as_of=clock_time(services.clock.now()),
+            as_of=format_utc_time(services.clock.now()),
         )
 
     @router.page("/cluster")
@@ -95,7 +95,7 @@ def _add_alerts(router: PageRouter, pages: Pages) -> None:
     async def manual(request: Request, page: str) -> Response:
         """Renders a page of the bundled manual."""
         requester = await access.admin("GetCluster")(request)
-        text = runbooks.page(page)
+        text = runbooks.render_manual_page(page)
         if text is None:
             raise CodedError("NoSuchPage", "Manual page not found.")
         return pages.render(request, "manual.html", requester, text=text, title=page.capitalize())
@@ -148,7 +148,7 @@ def _add_migrations(router: PageRouter, pages: Pages) -> None:
 
     async def rendered(request: Request, template: str) -> Response:
         requester = await access.admin("GetMigration")(request)
-        deadline = deadline_of(request)
+        deadline = request_deadline(request)
         sees = access.may(request, requester, "admin:GetReplication")
         replicated, more = await _replicated(services, deadline) if sees else ([], 0)
         return pages.render(

@@ -10,9 +10,15 @@ from fastapi.responses import Response
 
 from iam.errors import NoSuchGroup, NoSuchPolicy, NoSuchRole, NoSuchUser
 from iam.model import Holder, canonical_id
-from node.admin_api.routes.groups import group_of, role_of
-from node.admin_api.routes.identities import keys_of, policies_of, policy_of, user_of, users_of
-from node.admin_api.services import deadline_of
+from node.admin_api.routes.groups import group_model, role_model
+from node.admin_api.routes.identities import (
+    access_key_models,
+    policy_model,
+    policy_models,
+    user_model,
+    user_models,
+)
+from node.admin_api.services import request_deadline
 from node.console.pages.openid import add_openid_pages
 from node.console.pages.rendering import MenuEntry, PageRouter, Pages
 from node.iam_api.local_client import AuthorizedDirectory
@@ -59,7 +65,7 @@ def _add_users(router: PageRouter, pages: Pages) -> None:
     async def users(request: Request) -> Response:
         requester = await access.authenticate(request)
         allowed = await access.identities(request, "iam:ListUsers")
-        return pages.render(request, "users.html", requester, users=users_of(allowed))
+        return pages.render(request, "users.html", requester, users=user_models(allowed))
 
     @router.page("/users/{name}")
     async def user(request: Request, name: str) -> Response:
@@ -70,13 +76,15 @@ def _add_users(router: PageRouter, pages: Pages) -> None:
             raise NoSuchUser(name)
         keys: Any = None
         if allowed.may("iam:ListAccessKeys", UserName=name):
-            keys = (await keys_of(allowed, services, name, deadline=deadline_of(request))).keys
+            keys = (
+                await access_key_models(allowed, services, name, deadline=request_deadline(request))
+            ).keys
         groups = sorted(directory.group_index) if allowed.may("iam:ListGroups") else []
         return pages.render(
             request,
             "user.html",
             requester,
-            user=user_of(allowed, directory.user_index[name]),
+            user=user_model(allowed, directory.user_index[name]),
             inline=_inline_documents(allowed, "User", directory.user_index[name]),
             keys=keys,
             policies=_policy_names(allowed),
@@ -93,7 +101,7 @@ def _add_groups(router: PageRouter, pages: Pages) -> None:
         allowed = await access.identities(request, "iam:ListGroups")
         found = sorted(allowed.directory.groups, key=lambda each: each.name)
         return pages.render(
-            request, "groups.html", requester, groups=[group_of(allowed, each) for each in found]
+            request, "groups.html", requester, groups=[group_model(allowed, each) for each in found]
         )
 
     @router.page("/groups/{name}")
@@ -108,7 +116,7 @@ def _add_groups(router: PageRouter, pages: Pages) -> None:
             request,
             "group.html",
             requester,
-            group=group_of(allowed, found),
+            group=group_model(allowed, found),
             inline=_inline_documents(allowed, "Group", found),
             users=users,
             policies=_policy_names(allowed),
@@ -128,7 +136,7 @@ def _add_roles(router: PageRouter, pages: Pages) -> None:
             request,
             "roles.html",
             requester,
-            roles=[role_of(allowed, each) for each in found],
+            roles=[role_model(allowed, each) for each in found],
             trusts=_trusts(allowed),
         )
 
@@ -143,7 +151,7 @@ def _add_roles(router: PageRouter, pages: Pages) -> None:
             request,
             "role.html",
             requester,
-            role=role_of(allowed, found),
+            role=role_model(allowed, found),
             inline=_inline_documents(allowed, "Role", found),
             policies=_policy_names(allowed),
         )
@@ -184,7 +192,7 @@ def _add_policies(router: PageRouter, pages: Pages) -> None:
             for name in directory.policy_index
         }
         return pages.render(
-            request, "policies.html", requester, policies=policies_of(allowed), holders=holders
+            request, "policies.html", requester, policies=policy_models(allowed), holders=holders
         )
 
     @router.page("/policies/edit")
@@ -199,7 +207,7 @@ def _add_policies(router: PageRouter, pages: Pages) -> None:
             request,
             "policy.html",
             requester,
-            policy=None if policy is None else policy_of(allowed, policy),
+            policy=None if policy is None else policy_model(allowed, policy),
             template=_TEMPLATE,
             users=sorted(allowed.directory.user_index) if allowed.may("iam:ListUsers") else [],
         )
@@ -212,7 +220,7 @@ def _add_accounts(router: PageRouter, pages: Pages) -> None:
     @router.page("/accounts")
     async def accounts(request: Request) -> Response:
         requester = await access.admin("organizations:ListAccounts")(request)
-        directory = await services.identity.directory(deadline=deadline_of(request))
+        directory = await services.identity.directory(deadline=request_deadline(request))
         found = [
             (each, canonical_id(each.name))
             for each in sorted(directory.accounts, key=lambda each: each.name)

@@ -16,7 +16,7 @@ from iam.errors import AuthError
 from node import limits
 from node.admin_api.access import AccessControl
 from node.admin_api.errors import TooManyAttempts
-from node.admin_api.services import Services, deadline_of
+from node.admin_api.services import Services, request_deadline
 from node.console.pages.rendering import PageRouter, Pages, is_local_path
 from node.errors import ClientError, CodedError, Unavailable
 from node.identity.callers import Credential
@@ -43,7 +43,7 @@ def add_openid_pages(router: PageRouter, pages: Pages) -> None:
             _redirect_uri(request, access, name),
             next if is_local_path(next) and len(next.encode()) <= _NEXT_BYTES else "/",
             services.identity.session_keys(PURPOSE),
-            deadline=deadline_of(request),
+            deadline=request_deadline(request),
         )
         response = RedirectResponse(begun.address, status_code=303)
         _set_ticket_cookie(request, response, access, begun.ticket)
@@ -77,7 +77,7 @@ async def _complete_login(
             _redirect_uri(request, access, name),
             request.query_params,
             services.identity.session_keys(PURPOSE),
-            deadline=deadline_of(request),
+            deadline=request_deadline(request),
         )
     except Unavailable:
         services.throttle.refund(source, now)
@@ -92,7 +92,7 @@ async def _role(request: Request, services: Services, proof: LoginResult) -> tup
     for role in proof.roles:
         try:
             return await services.authorizer.assume_role(
-                request.scope, proof.token, role, name, deadline=deadline_of(request)
+                request.scope, proof.token, role, name, deadline=request_deadline(request)
             )
         except (AuthError, ClientError) as error:
             if error.code != "AccessDenied":

@@ -63,11 +63,11 @@ class PageModule(Protocol):
     def add_pages(self, router: PageRouter, pages: Pages) -> None: ...
 
 
-def clock_time(seconds: float) -> str:
+def format_utc_time(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M:%S")
 
 
-def query(path: str, **values: str) -> str:
+def url_with_query(path: str, **values: str) -> str:
     return f"{path}?{urlencode(values, quote_via=quote)}"
 
 
@@ -86,15 +86,15 @@ def _compiled_templates() -> jinja2.Environment:
         lstrip_blocks=True,
     )
     templates.filters |= {
-        "duration": health_summary.duration,
-        "size": health_summary.size,
-        "time": clock_time,
-        "iso": lambda seconds: clock_time(seconds).replace(" ", "T") + "Z",
+        "duration": health_summary.format_duration,
+        "size": health_summary.format_size,
+        "time": format_utc_time,
+        "iso": lambda seconds: format_utc_time(seconds).replace(" ", "T") + "Z",
         "segment": lambda text: quote(text, safe=""),
         "warnings": lambda document: text_warnings(json.dumps(document)),
         "pretty": lambda document: json.dumps(document, indent=2, ensure_ascii=False),
     }
-    templates.globals |= {"query": query, "admin_page": limits.ADMIN_PAGE}
+    templates.globals |= {"query": url_with_query, "admin_page": limits.ADMIN_PAGE}
     for name in sources:
         templates.get_template(name)
     return templates
@@ -167,10 +167,10 @@ def is_local_path(address: str) -> bool:
     return address.startswith("/") and not address.startswith(("//", "/\\"))
 
 
-def to_login(request: Request) -> Response:
+def redirect_to_login(request: Request) -> Response:
     """Redirects to the login page, which then returns to the requested page."""
     wanted = request.url.path + (f"?{request.url.query}" if request.url.query else "")
-    target = "/login" if wanted == "/" else query("/login", next=wanted)
+    target = "/login" if wanted == "/" else url_with_query("/login", next=wanted)
     return RedirectResponse(target, status_code=303)
 
 
@@ -203,6 +203,6 @@ def page_router(pages: Pages, modules: Sequence[PageModule]) -> PageRouter:
     return router
 
 
-def is_page(path: str) -> bool:
+def is_html_path(path: str) -> bool:
     """Returns whether errors for this path are rendered as HTML instead of JSON."""
     return not path.startswith(("/api/", "/admin/", "/static/", "/cluster/part"))

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from iam import policies
 from iam.model import Directory, Group, Role, User
-from node.iam_api.handlers.inline_policies import holder
-from node.iam_api.handlers.policies import by_arn
+from node.iam_api.handlers.inline_policies import find_identity
+from node.iam_api.handlers.policies import policy_by_arn
 from node.iam_api.types import Call
 
 
 def requested_boundary(call: Call, directory: Directory) -> str:
     """Returns the name of the policy in the PermissionsBoundary parameter, or "" if there is none."""
     arn = call.get("PermissionsBoundary")
-    return by_arn(directory, arn).name if arn else ""
+    return policy_by_arn(directory, arn).name if arn else ""
 
 
 async def put(call: Call) -> None:
@@ -30,6 +30,6 @@ async def delete(call: Call) -> None:
 
 
 def _bounded(call: Call, directory: Directory) -> User | Role:
-    found = holder(call, directory)
+    found = find_identity(call, directory)
     assert not isinstance(found, Group)
     return found

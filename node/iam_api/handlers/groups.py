@@ -36,7 +36,7 @@ async def list_groups(call: Call) -> Element:
     )
 
 
-async def of_user(call: Call) -> Element:
+async def list_for_user(call: Call) -> Element:
     ops.holder_of(call.identities, user=call["UserName"])
     return _listed(call, call.identities.groups_of.get(call["UserName"], ()))
 

@@ -13,26 +13,26 @@ from node.iam_api.responses import Element
 from node.iam_api.types import Call
 
 
-def holder_name(call: Call) -> dict[str, Any]:
+def identity_lookup_kwargs(call: Call) -> dict[str, Any]:
     """Returns the keyword argument by which iam.directory looks up the user, group or role that the request names."""
     kinds = (("UserName", "user"), ("GroupName", "group"), ("RoleName", "role"))
     return {kind: call[name] for name, kind in kinds if name in call.given}
 
 
-def holder(call: Call, directory: Directory) -> Holder:
-    return ops.holder_of(directory, **holder_name(call))
+def find_identity(call: Call, directory: Directory) -> Holder:
+    return ops.holder_of(directory, **identity_lookup_kwargs(call))
 
 
 async def put(call: Call) -> None:
     await call.change(
         lambda directory: policies.put_inline(
-            directory, holder(call, directory), call["PolicyName"], call["PolicyDocument"]
+            directory, find_identity(call, directory), call["PolicyName"], call["PolicyDocument"]
         )
     )
 
 
 async def get(call: Call) -> Element:
-    found, name = holder(call, call.identities), call["PolicyName"]
+    found, name = find_identity(call, call.identities), call["PolicyName"]
     for policy in found.inline:
         if policy.name == name:
             given = {key: value for key, value in call.given.items() if key != "PolicyName"}
@@ -44,11 +44,13 @@ async def get(call: Call) -> Element:
 async def delete(call: Call) -> None:
     await call.change(
         lambda directory: policies.remove_inline(
-            directory, holder(call, directory), call["PolicyName"]
+            directory, find_identity(call, directory), call["PolicyName"]
         )
     )
 
 
-async def names(call: Call) -> Element:
-    found, rest = call.page((policy.name for policy in holder(call, call.identities).inline), str)
+async def list_policy_names(call: Call) -> Element:
+    found, rest = call.page(
+        (policy.name for policy in find_identity(call, call.identities).inline), str
+    )
     return {"PolicyNames": found, **rest}

@@ -59,7 +59,7 @@ async def last_used(call: Call) -> Element:
         {"ServiceName": "N/A", "Region": "N/A"}
         if use is None
         else {
-            "LastUsedDate": responses.time(use.at_s),
+            "LastUsedDate": responses.format_timestamp(use.at_s),
             "ServiceName": use.service,
             "Region": use.region,
         }
@@ -104,7 +104,7 @@ def _element(user: str, key: AccessKey) -> Element:
         "UserName": user,
         "AccessKeyId": key.id,
         "Status": key.status.value,
-        "CreateDate": responses.time(key.created_s),
+        "CreateDate": responses.format_timestamp(key.created_s),
     }
 
 

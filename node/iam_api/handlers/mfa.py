@@ -73,7 +73,7 @@ async def deactivate(call: Call) -> None:
     await call.change(lambda directory: mfa.disable(directory, name, call.user_name))
 
 
-async def of_user(call: Call) -> Element:
+async def list_for_user(call: Call) -> Element:
     """Lists the devices of a user, by default the caller. Root and account owners have none."""
     above = call.caller.principal.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER)
     name = None if above and "UserName" not in call.given else call.user_name
@@ -88,7 +88,7 @@ def _used(directory: Directory, device: MfaDevice) -> Element:
     return {
         "UserName": device.user,
         "SerialNumber": serial_number(directory, device),
-        "EnableDate": responses.time(device.enabled_s),
+        "EnableDate": responses.format_timestamp(device.enabled_s),
     }
 
 
@@ -110,7 +110,7 @@ def _element(directory: Directory, device: MfaDevice) -> Element:
     return {
         "SerialNumber": serial_number(directory, device),
         "User": None if user is None else responses.user(directory, user),
-        "EnableDate": responses.time(device.enabled_s) if user is not None else None,
+        "EnableDate": responses.format_timestamp(device.enabled_s) if user is not None else None,
         "Tags": responses.tags(device.tags) or None,
     }
 

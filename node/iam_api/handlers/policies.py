@@ -11,12 +11,12 @@ from iam.errors import NoSuchPolicy
 from iam.model import Directory, Group, Holder, Policy, PolicyVersion
 from node.iam_api import responses
 from node.iam_api.errors import Refused
-from node.iam_api.handlers.inline_policies import holder, holder_name
+from node.iam_api.handlers.inline_policies import find_identity, identity_lookup_kwargs
 from node.iam_api.responses import Element
 from node.iam_api.types import Call
 
 
-def by_arn(directory: Directory, arn: str) -> Policy:
+def policy_by_arn(directory: Directory, arn: str) -> Policy:
     """Returns the policy with exactly this ARN. Raises NoSuchPolicy."""
     policy = directory.policy_index.get(arn.rpartition("/")[2])
     if policy is None or responses.policy_arn(directory, policy) != arn:
@@ -38,7 +38,7 @@ async def create(call: Call) -> Element:
 
 
 async def get(call: Call) -> Element:
-    found = by_arn(call.identities, call["PolicyArn"])
+    found = policy_by_arn(call.identities, call["PolicyArn"])
     return {"Policy": responses.policy(call.identities, found)}
 
 
@@ -61,7 +61,7 @@ async def list_policies(call: Call) -> Element:
 
 async def delete(call: Call) -> None:
     def remove(directory: Directory) -> Directory:
-        policy = by_arn(directory, call["PolicyArn"])
+        policy = policy_by_arn(directory, call["PolicyArn"])
         if policy.others:
             raise Refused(
                 "DeleteConflict", "This policy has more than one version: delete the others first."
@@ -95,17 +95,17 @@ def _element(policy: Policy, version: PolicyVersion, *, with_document: bool) -> 
         "Document": responses.policy_text(version.document) if with_document else None,
         "VersionId": f"v{version.number}",
         "IsDefaultVersion": version.number == policy.number,
-        "CreateDate": responses.time(version.created_s),
+        "CreateDate": responses.format_timestamp(version.created_s),
     }
 
 
 async def _change(call: Call, change: Callable[[Policy], Policy]) -> Policy:
     made = await call.change(
         lambda directory: policies.with_policy(
-            directory, change(by_arn(directory, call["PolicyArn"]))
+            directory, change(policy_by_arn(directory, call["PolicyArn"]))
         )
     )
-    return by_arn(made, call["PolicyArn"])
+    return policy_by_arn(made, call["PolicyArn"])
 
 
 async def create_version(call: Call) -> Element:
@@ -154,13 +154,13 @@ async def delete_version(call: Call) -> None:
 
 
 async def get_version(call: Call) -> Element:
-    policy = by_arn(call.identities, call["PolicyArn"])
+    policy = policy_by_arn(call.identities, call["PolicyArn"])
     version = _version(policy, call["VersionId"])
     return {"PolicyVersion": _element(policy, version, with_document=True)}
 
 
-async def versions(call: Call) -> Element:
-    policy = by_arn(call.identities, call["PolicyArn"])
+async def list_versions(call: Call) -> Element:
+    policy = policy_by_arn(call.identities, call["PolicyArn"])
     found, rest = call.page(_versions(policy).values(), lambda version: f"{version.number:09}")
     return {"Versions": [_element(policy, each, with_document=False) for each in found], **rest}
 
@@ -171,7 +171,9 @@ async def versions(call: Call) -> Element:
 async def attach(call: Call) -> None:
     await call.change(
         lambda directory: policies.attach(
-            directory, by_arn(directory, call["PolicyArn"]).name, **holder_name(call)
+            directory,
+            policy_by_arn(directory, call["PolicyArn"]).name,
+            **identity_lookup_kwargs(call),
         )
     )
 
@@ -179,14 +181,16 @@ async def attach(call: Call) -> None:
 async def detach(call: Call) -> None:
     await call.change(
         lambda directory: policies.detach(
-            directory, by_arn(directory, call["PolicyArn"]).name, **holder_name(call)
+            directory,
+            policy_by_arn(directory, call["PolicyArn"]).name,
+            **identity_lookup_kwargs(call),
         )
     )
 
 
-async def attached(call: Call) -> Element:
+async def list_attached(call: Call) -> Element:
     directory, prefix = call.identities, call.get("PathPrefix")
-    held = [directory.policy_index[name] for name in holder(call, directory).policies]
+    held = [directory.policy_index[name] for name in find_identity(call, directory).policies]
     found, rest = call.page(
         (policy for policy in held if policy.path.startswith(prefix)), lambda policy: policy.name
     )
@@ -205,10 +209,10 @@ def _used(by: Holder, usage: str) -> tuple[str, ...]:
     return by.policies if usage == "PermissionsPolicy" else (*by.policies, *boundary)
 
 
-async def entities(call: Call) -> Element:
+async def list_entities(call: Call) -> Element:
     """Lists the users, then the groups, then the roles that use a policy, with pagination across all three."""
     directory = call.identities
-    policy, prefix = by_arn(directory, call["PolicyArn"]), call.get("PathPrefix")
+    policy, prefix = policy_by_arn(directory, call["PolicyArn"]), call.get("PathPrefix")
     wanted = call.get("EntityFilter")
     kinds: Sequence[tuple[str, Sequence[Holder]]] = (
         ("User", directory.users),

@@ -16,7 +16,7 @@ def provider_arn(account: str, provider: Provider) -> str:
     return iam_arn(account, "oidc-provider", provider.name)
 
 
-def by_arn(directory: Directory, arn: str) -> Provider:
+def provider_by_arn(directory: Directory, arn: str) -> Provider:
     name = arn.partition("/")[2]
     provider = directory.provider_index.get(name)
     if provider is None or provider_arn(directory.account, provider) != arn:
@@ -36,12 +36,12 @@ async def create(call: Call) -> Element:
 
 
 async def get(call: Call) -> Element:
-    provider = by_arn(call.identities, call["OpenIDConnectProviderArn"])
+    provider = provider_by_arn(call.identities, call["OpenIDConnectProviderArn"])
     return {
         "Url": provider.name,
         "ClientIDList": provider.clients,
         "ThumbprintList": provider.thumbprints,
-        "CreateDate": responses.time(provider.created_s),
+        "CreateDate": responses.format_timestamp(provider.created_s),
     }
 
 
@@ -60,7 +60,7 @@ async def remove_client(call: Call) -> None:
 
 async def set_thumbprints(call: Call) -> None:
     def change(directory: Directory) -> Directory:
-        provider = by_arn(directory, call["OpenIDConnectProviderArn"])
+        provider = provider_by_arn(directory, call["OpenIDConnectProviderArn"])
         new = msgspec.structs.replace(provider, thumbprints=call["ThumbprintList"])
         return accounts.change_provider(directory, new)
 
@@ -69,7 +69,7 @@ async def set_thumbprints(call: Call) -> None:
 
 async def _change_clients(call: Call, *, add: tuple[str, ...]) -> None:
     def change(directory: Directory) -> Directory:
-        provider = by_arn(directory, call["OpenIDConnectProviderArn"])
+        provider = provider_by_arn(directory, call["OpenIDConnectProviderArn"])
         others = tuple(client for client in provider.clients if client != call["ClientID"])
         new = msgspec.structs.replace(provider, clients=(*others, *add))
         return accounts.change_provider(directory, new)
@@ -83,7 +83,7 @@ async def delete(call: Call) -> None:
 
     def remove(directory: Directory) -> Directory:
         try:
-            return accounts.remove_provider(directory, by_arn(directory, arn).name)
+            return accounts.remove_provider(directory, provider_by_arn(directory, arn).name)
         except NoSuchProvider:
             return directory
 

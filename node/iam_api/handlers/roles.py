@@ -13,7 +13,7 @@ from node.iam_api.responses import Element
 from node.iam_api.types import Call
 
 
-def role_of(directory: Directory, name: str) -> Role:
+def require_role(directory: Directory, name: str) -> Role:
     found = ops.holder_of(directory, role=name)
     assert isinstance(found, Role)
     return found
@@ -38,7 +38,7 @@ async def create(call: Call) -> Element:
 
 
 def _element(call: Call, directory: Directory, name: str) -> Element:
-    return {"Role": responses.role(directory, role_of(directory, name), call.directory)}
+    return {"Role": responses.role(directory, require_role(directory, name), call.directory)}
 
 
 async def get(call: Call) -> Element:
@@ -62,7 +62,7 @@ async def update(call: Call) -> Element:
     return {}
 
 
-async def describe(call: Call) -> Element:
+async def update_description(call: Call) -> Element:
     made = await _change(call, description=call["Description"])
     return _element(call, made, call["RoleName"])
 
@@ -74,7 +74,7 @@ async def update_trust(call: Call) -> None:
 
 async def _change(call: Call, **fields: object) -> Directory:
     def change(directory: Directory) -> Directory:
-        role = role_of(directory, call["RoleName"])
+        role = require_role(directory, call["RoleName"])
         return ops.change_role(directory, msgspec.structs.replace(role, **fields))
 
     return await call.change(change)
@@ -84,7 +84,7 @@ async def delete(call: Call) -> None:
     name = call["RoleName"]
 
     def remove(directory: Directory) -> Directory:
-        role = role_of(directory, name)
+        role = require_role(directory, name)
         if role.policies or role.inline:
             raise Refused(
                 "DeleteConflict", f"Cannot delete entity, must remove its policies first: {name}"
@@ -95,5 +95,5 @@ async def delete(call: Call) -> None:
 
 
 async def instance_profiles(call: Call) -> Element:
-    role_of(call.identities, call["RoleName"])
+    require_role(call.identities, call["RoleName"])
     return {"InstanceProfiles": [], "IsTruncated": False}

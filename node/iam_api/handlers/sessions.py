@@ -13,12 +13,12 @@ from iam.session import MAX_TOKEN_BYTES, Session
 from node.iam_api import responses
 from node.iam_api.errors import Refused
 from node.iam_api.handlers import mfa
-from node.iam_api.handlers.policies import by_arn
+from node.iam_api.handlers.policies import policy_by_arn
 from node.iam_api.handlers.providers import provider_arn
 from node.iam_api.responses import Element
 from node.iam_api.types import Call, request_tags, resource_tags
 from node.identity.openid import Claims
-from node.identity.sessions import assumed_arn
+from node.identity.sessions import assumed_role_arn
 
 _HOUR_S = 3600  # maximum session duration for root and for role chaining
 _TAG = "aws:PrincipalTag/"
@@ -188,7 +188,7 @@ def _assumed(
     if policy:
         parse_new(policy)
     named = tuple(
-        by_arn(identities, each.get("arn", "")).name for each in call.get("PolicyArns") or ()
+        policy_by_arn(identities, each.get("arn", "")).name for each in call.get("PolicyArns") or ()
     )
     session, token = call.identity.sessions.of_role(
         account,
@@ -211,7 +211,7 @@ def _assumed(
         "Credentials": _credentials(session, token),
         "AssumedRoleUser": {
             "AssumedRoleId": _role_id(identities, role, name),
-            "Arn": assumed_arn(account, role.name, name),
+            "Arn": assumed_role_arn(account, role.name, name),
         },
     }
 
@@ -221,5 +221,5 @@ def _credentials(session: Session, token: str) -> Element:
         "AccessKeyId": session.access_key_id,
         "SecretAccessKey": session.secret,
         "SessionToken": token,
-        "Expiration": responses.time(session.expires_s),
+        "Expiration": responses.format_timestamp(session.expires_s),
     }

@@ -14,11 +14,11 @@ from node.iam_api.types import Call
 MAX_SIMULATED_REQUESTS = 500  # combinations of action and resource per call
 
 
-async def custom(call: Call) -> Element:
+async def simulate_custom_policy(call: Call) -> Element:
     return _simulated(call, [], {}, "")
 
 
-async def principal(call: Call) -> Element:
+async def simulate_principal_policy(call: Call) -> Element:
     """Simulates the policies of a user (including their groups), group or role in the caller's account."""
     arn, directory = call["PolicySourceArn"], call.identities
     holder = _by_arn(directory, arn)

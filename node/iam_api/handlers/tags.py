@@ -6,17 +6,17 @@ from iam import directory as ops
 from iam import policies
 from iam.model import Directory, Group, Policy, Role, User
 from node.iam_api import responses
-from node.iam_api.handlers.inline_policies import holder
-from node.iam_api.handlers.policies import by_arn
+from node.iam_api.handlers.inline_policies import find_identity
+from node.iam_api.handlers.policies import policy_by_arn
 from node.iam_api.responses import Element
 from node.iam_api.types import Call
 
 
 def _tagged(call: Call, directory: Directory) -> User | Role | Policy:
     if "PolicyArn" in call.given:
-        policy = by_arn(directory, call["PolicyArn"])
+        policy = policy_by_arn(directory, call["PolicyArn"])
         return policies.stored_policy(directory, policy.name)
-    found = holder(call, directory)
+    found = find_identity(call, directory)
     assert not isinstance(found, Group)
     return found
 

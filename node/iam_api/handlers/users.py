@@ -38,7 +38,7 @@ async def get(call: Call) -> Element:
                 "UserName": principal.name,
                 "UserId": principal.account,
                 "Arn": principal.arn,
-                "CreateDate": responses.time(0),
+                "CreateDate": responses.format_timestamp(0),
             }
         }
     found = ops.holder_of(call.identities, user=call.user_name)

@@ -19,7 +19,7 @@ from node.limits import KIB, MAX_TRANSIT_REDIRECTS, TRANSIT_BACKOFF_S
 from node.model.encryption import VAULT_PREFIX
 from node.observe.metrics.identity import VaultMetrics
 from node.runtime.http_client import HttpResponse
-from node.runtime.ports import Clock, Cpu
+from node.runtime.interfaces import Clock, Cpu
 
 TRANSIT_TIMEOUT_S = 3.0
 MAX_TRANSIT_RESPONSE_BYTES = 64 * KIB
@@ -92,7 +92,7 @@ class _Response:
             raise VaultUnavailable(f"Vault's response is not as documented: {error}") from None
 
 
-def version_of(ciphertext: str) -> int:
+def transit_key_version(ciphertext: str) -> int:
     """Returns the version of the transit key that encrypted a data key. Raises DataCorrupt."""
     match = _CIPHERTEXT.fullmatch(ciphertext)
     if match is None:
@@ -175,7 +175,7 @@ class TransitClient:
             )
             return CodedError(
                 "KMS.DisabledException",
-                f"Vault no longer decrypts with version {version_of(ciphertext)} of the key '{key_id}': {why}.",
+                f"Vault no longer decrypts with version {transit_key_version(ciphertext)} of the key '{key_id}': {why}.",
             )
         if "authentication failed" in reason or "invalid ciphertext" in reason:
             return DataCorrupt(

@@ -20,12 +20,12 @@ from weakref import WeakValueDictionary
 
 from iam.errors import SealBroken, WrongSecret
 from iam.secrets import NONCE_BYTES, unwrap_key, wrap_key
-from node.buckets.encryption import KeyRing, require_vault_level
+from node.buckets.encryption import KeyRing, require_vault_feature_level
 from node.errors import ClientError, DataCorrupt, HoldfastError, VaultUnavailable
-from node.identity.kms.client import DataKey, TransitClient, version_of
+from node.identity.kms.client import DataKey, TransitClient, transit_key_version
 from node.limits import TRANSIT_KEY_CACHE_SIZE, TRANSIT_KEY_LIFETIME_S
 from node.model.encryption import VAULT_PREFIX
-from node.runtime.ports import Clock, Rng
+from node.runtime.interfaces import Clock, Rng
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -74,7 +74,7 @@ class VaultKeys:
     async def wrap(self, key_id: str, key: bytes, context: str) -> tuple[str, bytes]:
         if not key_id.startswith(VAULT_PREFIX):
             return await self._others.wrap(key_id, key, context)
-        require_vault_level(self._supports)
+        require_vault_feature_level(self._supports)
         name = key_id.removeprefix(VAULT_PREFIX)
         in_use = self._in_use.get(name)
         data_key = await self._confirmed(name) if in_use is None else in_use.key
@@ -93,7 +93,7 @@ class VaultKeys:
     async def renew(self, key_id: str, wrapped: bytes, context: str) -> bytes:
         if not key_id.startswith(VAULT_PREFIX):
             return await self._others.renew(key_id, wrapped, context)
-        require_vault_level(self._supports)
+        require_vault_feature_level(self._supports)
         name = key_id.removeprefix(VAULT_PREFIX)
         key = await self.unwrap(key_id, wrapped, context)
         return self._wrapped(name, await self._confirmed(name), key, context)
@@ -108,10 +108,12 @@ class VaultKeys:
         return tuple(VAULT_PREFIX + name for name in await self._client.key_names())
 
     async def newest_version(self, key_id: str) -> int:
-        return version_of((await self._confirmed(key_id.removeprefix(VAULT_PREFIX))).ciphertext)
+        return transit_key_version(
+            (await self._confirmed(key_id.removeprefix(VAULT_PREFIX))).ciphertext
+        )
 
     def version(self, wrapped: bytes) -> int:
-        return version_of(_split(wrapped)[0])
+        return transit_key_version(_split(wrapped)[0])
 
     def _wrapped(self, name: str, data_key: DataKey, key: bytes, context: str) -> bytes:
         _cache(self._plaintexts, (name, data_key.ciphertext), data_key.plaintext)
@@ -151,7 +153,8 @@ class VaultKeys:
         in_use = self._in_use.get(name)
         if (
             in_use is not None
-            and version_of(in_use.key.ciphertext) == version_of(chosen.key.ciphertext)
+            and transit_key_version(in_use.key.ciphertext)
+            == transit_key_version(chosen.key.ciphertext)
             and chosen.since - in_use.since < TRANSIT_KEY_LIFETIME_S
         ):
             chosen = in_use
@@ -173,7 +176,7 @@ def _split(wrapped: bytes) -> tuple[str, bytes]:
     """Returns Vault's ciphertext of the data key, and the object's key as the data key wrapped it."""
     end = 2 + int.from_bytes(wrapped[:2], "big")
     ciphertext = wrapped[2:end].decode("latin-1")
-    version_of(ciphertext)  # raises DataCorrupt
+    transit_key_version(ciphertext)  # raises DataCorrupt
     return ciphertext, wrapped[end:]
 
 

@@ -12,7 +12,7 @@ from node.identity.kms.client import Denied, Lease, TokenRejected, TransitClient
 from node.limits import TRANSIT_BACKOFF_S, VAULT_TOKEN_CHECK_INTERVAL_S
 from node.observe.log import Log
 from node.observe.metrics.identity import VaultMetrics
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 MIN_VAULT_TOKEN_WARN_S = 600.0  # bounds on how long before its expiry a token is reported
 MAX_VAULT_TOKEN_WARN_S = 7 * 86_400.0

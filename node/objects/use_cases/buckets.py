@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 
-from node.buckets.encryption import defaults_to_vault, require_vault_level
+from node.buckets.encryption import defaults_to_vault, require_vault_feature_level
 from node.buckets.listing import Lister, Slots
 from node.buckets.registry import BucketRegistry
 from node.buckets.usage import UsageReader
@@ -56,7 +56,7 @@ class BucketOperations:
             before = settings.get(DEFAULT_ENCRYPTION)
             change(settings)
             if settings.get(DEFAULT_ENCRYPTION) != before and defaults_to_vault(settings):
-                require_vault_level(self.cluster.supports)
+                require_vault_feature_level(self.cluster.supports)
 
         return await self.buckets.configure(bucket, checked, at_once=at_once, deadline=deadline)
 

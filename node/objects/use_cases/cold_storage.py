@@ -26,8 +26,8 @@ from node.protocol import record as records
 from node.protocol.record import Part, Record
 from node.quorum.erasure_sets import Cluster, SetView
 from node.quorum.lookup import LookupResult
-from node.shards.bodies import CopySourceBody
 from node.shards.body_writer import BodyWriter, StoredBody
+from node.shards.upload_bodies import CopySourceBody
 
 
 @dataclass(frozen=True, slots=True)

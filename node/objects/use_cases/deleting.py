@@ -25,7 +25,7 @@ from node.quorum.erasure_sets import Cluster
 
 
 class ExpiringVersion(Protocol):
-    """A version that a lifecycle rule expires. See `Deletes.expire`."""
+    """A version that a lifecycle rule expires. See `DeleteOperations.expire`."""
 
     @property
     def key(self) -> str: ...
@@ -38,7 +38,7 @@ class ExpiringVersion(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Deletes:
+class DeleteOperations:
     """Writes a delete marker or tombstone for a key, or removes a version by its id."""
 
     cluster: Cluster

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from node.buckets.quota import Quotas
 from node.buckets.registry import BucketRegistry
 from node.errors import CodedError, PreconditionFailed
-from node.model.conditions import check_source, write_condition
+from node.model.conditions import check_copy_source, write_condition
 from node.model.listings import CompletedPart, PartInfo, UploadInfo
 from node.model.objects import NO_CONDITIONS, Body, ByteRange, Conditions, NewObject
 from node.model.versions import VERSIONING, client_visible_id
@@ -19,11 +19,11 @@ from node.objects.upload_records import UploadRecords
 from node.protocol import epoch as ep
 from node.protocol.record import Record
 from node.quorum.erasure_sets import SetView
-from node.shards.bodies import CopySourceBody
+from node.shards.upload_bodies import CopySourceBody
 
 
 @dataclass(frozen=True, slots=True)
-class Uploads:
+class MultipartOperations:
     buckets: BucketRegistry
     multipart: Multipart
     uploads: UploadRecords
@@ -75,7 +75,7 @@ class Uploads:
         )
         source = found.record
         assert source is not None
-        check_source(source, source_conditions)
+        check_copy_source(source, source_conditions)
         if byte_range is not None and (byte_range.last is None or byte_range.last >= source.size):
             raise CodedError(
                 "InvalidArgument",

@@ -16,7 +16,7 @@ from node.quorum.lookup import Lookup
 
 
 @dataclass(frozen=True, slots=True)
-class Reads:
+class ReadOperations:
     cluster: Cluster
     lookup: Lookup
     versions: Versions

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from node.buckets.event_outbox import Outbox
 from node.errors import Unavailable
 from node.model.notifications import Event
-from node.model.replication import LATE, State, states
-from node.model.replication_changes import changes_of
+from node.model.replication import LATE, State, destination_states
+from node.model.replication_changes import pending_changes
 from node.model.versions import oldest_first_key, public_id
 from node.protocol.record import Record
 from node.quorum.erasure_sets import Cluster
@@ -24,15 +24,15 @@ class ReplicationQueue:
 
     async def replicate(self, bucket: str, key: str, record: Record, *, late: bool = False) -> None:
         """Durably queues a version, or raises Unavailable. `late` means that newer versions may have been sent."""
-        if State.PENDING not in states(record).values():
+        if State.PENDING not in destination_states(record).values():
             return
-        now_s, count = self.cluster.clock.now(), changes_of(record).count
+        now_s, count = self.cluster.clock.now(), pending_changes(record).count
         order = oldest_first_key(record) + (f"+{count:08}" if count else "")
         version = public_id(record) + (LATE if late else "")
         await self.replication.add(
             tuple(
                 Event(destination, bucket, key, order, now_s, version)
-                for destination, state in states(record).items()
+                for destination, state in destination_states(record).items()
                 if state is State.PENDING
             )
         )

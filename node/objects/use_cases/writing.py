@@ -21,7 +21,7 @@ from node.limits import MAX_PUT_BYTES
 from node.model.buckets import BucketInfo
 from node.model.checksums import ALGORITHMS, DEFAULT
 from node.model.cold_storage import headers_without_storage_state
-from node.model.conditions import check_source, write_condition
+from node.model.conditions import check_copy_source, write_condition
 from node.model.encryption import DEFAULT_ENCRYPTION, SEALS, Encryption
 from node.model.objects import NO_CONDITIONS, Body, Conditions, NewObject
 from node.objects.commits import ObjectCommitter
@@ -29,15 +29,15 @@ from node.objects.reader import Reader
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 from node.quorum.erasure_sets import Cluster
-from node.shards.bodies import BytesBody, CopySourceBody
 from node.shards.body_writer import BodyWriter
+from node.shards.upload_bodies import BytesBody, CopySourceBody
 
 PLAIN_TEXT = NewObject(headers={"content-type": "text/plain"})
 _DEFAULT_ONLY = frozenset({DEFAULT})  # checksums that every node supports
 
 
 @dataclass(frozen=True, slots=True)
-class Writes:
+class WriteOperations:
     cluster: Cluster
     body_writer: BodyWriter
     buckets: BucketRegistry
@@ -89,7 +89,7 @@ class Writes:
         )
         assert found.record is not None
         source = records.replace(found.record, headers=headers_without_storage_state(found.record))
-        check_source(source, source_conditions)
+        check_copy_source(source, source_conditions)
         if describe is None:
             new = NewObject(headers=source.headers, metadata=source.metadata, tags=source.tags)
         else:

@@ -26,7 +26,7 @@ from node.observe.metrics.process import AuditMetrics, ProcessMetrics
 from node.observe.metrics.quorum import QuorumMetrics
 from node.observe.metrics.repair import RepairMetrics
 from node.observe.metrics.requests import RequestMetrics
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 
 class Metrics:

@@ -15,7 +15,7 @@ from node.observe.metric_types import (
 )
 from node.observe.metrics.failures import CascadeMetrics
 from node.observe.metrics.integrity import IntegrityMetrics
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 _CHECK_BOUNDS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 1.5, 2.0, 2.5, 3.0, 5.0, 10.0)
 

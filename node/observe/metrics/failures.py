@@ -6,13 +6,13 @@ from collections.abc import Callable, Iterable
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.cascading_failures import PATTERNS, Correlator, FailureEvent
+from node.observe.cascading_failures import PATTERNS, CascadeDetector, FailureEvent
 from node.observe.failure_prediction import AvoidanceLevel, ConditionGroup, MemberCondition
 from node.observe.metric_types import (
     ComputedGauge,
     Counters,
 )
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 
 class CascadeMetrics:
@@ -20,7 +20,7 @@ class CascadeMetrics:
 
     def __init__(self, r: CollectorRegistry, clock: Clock | None) -> None:
         self._clock = clock
-        self._correlator = Correlator()
+        self._correlator = CascadeDetector()
         self._count = Counters(
             r, "holdfast_cascades", "Detected cascading failures.", ["pattern"],
             known=[pattern.name for pattern in PATTERNS],

@@ -15,7 +15,7 @@ from node.observe.metric_types import (
     ValueCell,
 )
 from node.observe.metrics.failures import CascadeMetrics
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 # These outcomes take no time, so recording their latency would distort the histograms.
 INSTANT_OUTCOMES = frozenset({"refused", "shed", "retried"})

@@ -11,7 +11,7 @@ from node.observe.metric_types import (
     Counters,
     Gauges,
 )
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 
 class ProcessMetrics:

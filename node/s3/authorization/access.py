@@ -36,7 +36,7 @@ from node.s3.authorization import acl, principals, requester_pays
 from node.s3.authorization.principals import POLICY
 from node.s3.bucket_rules import NO_RULES, WRITER, BucketRules
 from node.s3.messages import xml_bodies
-from node.s3.replies import requested_version
+from node.s3.response_fields import requested_version
 
 if TYPE_CHECKING:
     from node.s3.types import Request
@@ -139,7 +139,7 @@ class Access:
             policy=policy,
             policy_is_public=public,
             cors_rules=_cors_rules(info.settings.get(CORS)),
-            blocked=blocked_flags(info.settings.get(PUBLIC_ACCESS_BLOCK, "")),
+            blocked=public_access_block_flags(info.settings.get(PUBLIC_ACCESS_BLOCK, "")),
             requester_pays=requester_pays.is_enabled(info.settings),
         )
 
@@ -363,6 +363,6 @@ def ownership_of(settings: Mapping[str, str]) -> str:
     return settings[OWNERSHIP].partition("<ObjectOwnership>")[2].partition("<")[0] or WRITER
 
 
-def blocked_flags(text: str) -> frozenset[str]:
+def public_access_block_flags(text: str) -> frozenset[str]:
     """Returns the enabled flags of a stored PublicAccessBlockConfiguration."""
     return frozenset(_TRUE.findall(text))

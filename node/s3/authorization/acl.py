@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from xml.etree.ElementTree import Element
 
 from node.errors import CodedError
-from node.model.grants import Grant, grants_of, text_of
+from node.model.grants import Grant, parse_grants, serialize_grants
 from node.s3.messages import grammar, xml_bodies
 
 _GROUPS = "http://acs.amazonaws.com/groups/"
@@ -49,20 +49,20 @@ def allows(text: str, owner_id: str, permission: str, callers: frozenset[str]) -
         return True
     return any(
         grant.grantee in callers and grant.permission in (permission, "FULL_CONTROL")
-        for grant in grants_of(text, owner_id)
+        for grant in parse_grants(text, owner_id)
     )
 
 
 def is_public(text: str) -> bool:
     """Returns whether the ACL grants anything to all users or to all authenticated users."""
-    return any(grant.grantee in PUBLIC for grant in grants_of(text, ""))
+    return any(grant.grantee in PUBLIC for grant in parse_grants(text, ""))
 
 
-def canned_of(text: str) -> str:
+def closest_canned_acl(text: str) -> str:
     """Returns the canned ACL that gives the same groups read access. Grants to individual users are dropped."""
     readers = {
         grant.grantee
-        for grant in grants_of(text, "")
+        for grant in parse_grants(text, "")
         if grant.permission in ("READ", "FULL_CONTROL")
     }
     if ALL_USERS in readers:
@@ -83,7 +83,7 @@ def from_headers(headers: Mapping[str, str], owner_id: str, bucket_owner_id: str
             "InvalidRequest", "Specifying both Canned ACLs and Header Grants is not allowed"
         )
     if canned is not None:
-        return text_of(_canned(canned, owner_id, bucket_owner_id), owner_id)
+        return serialize_grants(_canned(canned, owner_id, bucket_owner_id), owner_id)
     if not granted:
         return None
     grants = [
@@ -127,25 +127,25 @@ def _grantee(kind: str, name: str) -> str:
     return name
 
 
-def read(data: bytes, owner_id: str) -> str:
+def parse_acl_document(data: bytes, owner_id: str) -> str:
     """Parses an AccessControlPolicy document. Raises MalformedXML, MalformedACLError or InvalidArgument."""
-    document = grammar.read(data, "AccessControlPolicy", GRAMMAR)
+    document = grammar.parse_document(data, "AccessControlPolicy", GRAMMAR)
     lists = list(xml_bodies.children(document, "AccessControlList"))
     owners = list(xml_bodies.children(document, "Owner"))
     if not lists or not owners:
         raise _malformed()
-    if grammar.text(owners[0], "ID") != owner_id:
+    if grammar.child_text(owners[0], "ID") != owner_id:
         raise CodedError("AccessDenied", "Access Denied: the owner cannot be changed")
     return _checked([_grant(element) for element in lists[0]], owner_id)
 
 
 def _grant(element: Element) -> Grant:
-    permission = grammar.text(element, "Permission")
+    permission = grammar.child_text(element, "Permission")
     grantee = next(xml_bodies.children(element, "Grantee"), None)
     if grantee is None or permission not in PERMISSIONS:
         raise _malformed()
     for kind, element_name in (("id", "ID"), ("uri", "URI"), ("emailAddress", "EmailAddress")):
-        if name := grammar.text(grantee, element_name):
+        if name := grammar.child_text(grantee, element_name):
             return Grant(permission, _grantee(kind, name))
     raise _malformed()
 
@@ -153,7 +153,7 @@ def _grant(element: Element) -> Grant:
 def _checked(grants: list[Grant], owner_id: str) -> str:
     if len(grants) > MAX_GRANTS:
         raise _malformed()
-    return text_of(grants, owner_id)
+    return serialize_grants(grants, owner_id)
 
 
 def _malformed() -> CodedError:

@@ -11,7 +11,7 @@ from node.identity.service import Identity
 from node.model.replication import REPLICATION
 from node.objects.store import ObjectStore
 from node.protocol.record import Kind, Record
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 from node.s3.authorization.access import Access
 from node.s3.messages import codec
 

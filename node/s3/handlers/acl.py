@@ -5,16 +5,21 @@ from __future__ import annotations
 from iam.errors import AuthError
 from iam.model import canonical_id
 from node.errors import CodedError
-from node.model.grants import ACL, grants_of
+from node.model.grants import ACL, parse_grants
 from node.protocol import record as records
 from node.protocol.record import Record
 from node.s3.authorization import acl
 from node.s3.authorization.access import OWNERSHIP
 from node.s3.bucket_rules import ENFORCED, PREFERRED, BucketRules
-from node.s3.handlers.configuration import OWNERSHIPS, acls_disabled, ownership_text, remove_setting
-from node.s3.handlers.steps.object_records import head_record, revise_record
+from node.s3.handlers.configuration import (
+    OWNERSHIPS,
+    acls_disabled,
+    ownership_document,
+    remove_setting,
+)
+from node.s3.handlers.steps.object_records import head_record, update_record
 from node.s3.messages.grammar import XSI
-from node.s3.replies import owner_element
+from node.s3.response_fields import owner_element
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import Xml, element, fields
 
@@ -41,7 +46,7 @@ async def _store_bucket_acl(request: Request, text: str) -> None:
         await remove_setting(request, ACL)
 
 
-async def reset_bucket(request: Request, text: str) -> None:
+async def reset_bucket_acl(request: Request, text: str) -> None:
     """Replaces the ACL when the owner creates an existing bucket again, as S3 does in us-east-1."""
     if text:
         rules = await request.services.access.rules(request.bucket, deadline=request.deadline)
@@ -66,7 +71,7 @@ async def put_object(request: Request) -> Reply:
         kept = {name: value for name, value in record.system.items() if name != ACL}
         return records.replace(record, system=kept | ({ACL: text} if text else {}))
 
-    await revise_record(request, change)
+    await update_record(request, change)
     return Reply()
 
 
@@ -75,7 +80,7 @@ async def _reply(request: Request, text: str, owner: str) -> Reply:
         element(
             "Grant", await _grantee(request, grant.grantee), fields(Permission=grant.permission)
         )
-        for grant in grants_of(text, canonical_id(owner))
+        for grant in parse_grants(text, canonical_id(owner))
     ]
     return xml_reply("AccessControlPolicy", owner_element(owner), fields(AccessControlList=grants))
 
@@ -98,7 +103,7 @@ async def _requested_acl(
     if text is not None and request.document:
         raise CodedError("UnexpectedContent", "This request does not support content")
     if text is None:
-        text = acl.read(request.document, owner_id)
+        text = acl.parse_acl_document(request.document, owner_id)
     await _check(request, rules, text, owner)
     return text
 
@@ -110,7 +115,7 @@ async def _check(request: Request, rules: BucketRules, text: str, owner: str) ->
     if "BlockPublicAcls" in rules.blocked and acl.is_public(text):
         raise AuthError("AccessDenied", "Public ACLs are blocked by the BlockPublicAcls setting")
     owners = (canonical_id(owner), canonical_id(rules.owner))
-    for grant in grants_of(text, "") if text else ():
+    for grant in parse_grants(text, "") if text else ():
         grantee = grant.grantee
         if "/" in grantee or grantee in owners:
             continue
@@ -118,7 +123,7 @@ async def _check(request: Request, rules: BucketRules, text: str, owner: str) ->
             raise CodedError("InvalidArgument", "Invalid id", ArgumentValue=grantee)
 
 
-async def of_new_object(request: Request) -> tuple[str, dict[str, str]]:
+async def new_object_ownership(request: Request) -> tuple[str, dict[str, str]]:
     """Returns the owner and system metadata of a new object.
 
     The bucket owner owns it if ACLs are disabled or the writer is anonymous.
@@ -143,7 +148,7 @@ async def of_new_object(request: Request) -> tuple[str, dict[str, str]]:
     return owner, {ACL: text} if text else {}
 
 
-def of_new_bucket(request: Request) -> dict[str, str]:
+def new_bucket_acl_settings(request: Request) -> dict[str, str]:
     """Returns the ownership and ACL settings from the CreateBucket headers."""
     headers, owner_id = request.headers, canonical_id(request.owner)
     ownership = headers.get("x-amz-object-ownership", "")
@@ -154,5 +159,5 @@ def of_new_bucket(request: Request) -> dict[str, str]:
     text = acl.from_headers(headers, owner_id, owner_id)
     if text and ownership in ("", ENFORCED):
         raise acls_disabled()
-    settings = {OWNERSHIP: ownership_text(ownership)} if ownership else {}
+    settings = {OWNERSHIP: ownership_document(ownership)} if ownership else {}
     return settings | ({ACL: text} if text else {})

@@ -9,7 +9,7 @@ from node.model.cold_storage import storage_class
 from node.protocol.record import Record
 from node.s3.handlers.steps.object_records import head_record
 from node.s3.messages import codec, encryption
-from node.s3.replies import checksum_elements, checksum_type, last_modified, version_header
+from node.s3.response_fields import checksum_elements, checksum_type, last_modified, version_header
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import Content, Xml, element, fields, join
 
@@ -56,10 +56,10 @@ async def get_attributes(request: Request) -> Reply:
 def _parts(request: Request, record: Record) -> Xml:
     headers = request.headers
     limit = min(
-        codec.integer(headers.get("x-amz-max-parts", "1000"), "max-parts", 0, 2**31 - 1),
+        codec.parse_integer(headers.get("x-amz-max-parts", "1000"), "max-parts", 0, 2**31 - 1),
         limits.MAX_LIST_KEYS,
     )
-    after = codec.integer(
+    after = codec.parse_integer(
         headers.get("x-amz-part-number-marker", "0"), "part-number-marker", 0, 2**31 - 1
     )
     left = [part for part in record.parts if part.number > after]

@@ -15,11 +15,11 @@ from node.model.replication import REPLICATION
 from node.model.versions import ENABLED, SUSPENDED, VERSIONING
 from node.s3.authorization.access import OWNERSHIP
 from node.s3.handlers import object_lock
-from node.s3.handlers.acl import of_new_bucket, reset_bucket
-from node.s3.handlers.configuration import TAGGING, tagging_text, tags_of
+from node.s3.handlers.acl import new_bucket_acl_settings, reset_bucket_acl
+from node.s3.handlers.configuration import TAGGING, tagging_document, tags_of
 from node.s3.messages import codec, grammar, xml_bodies
 from node.s3.messages import headers as wire
-from node.s3.replies import owner_element
+from node.s3.response_fields import owner_element
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import fields, rows
 
@@ -38,7 +38,9 @@ async def list_buckets(request: Request) -> Reply:
     prefix = query.get("prefix", "")
     limit = limits.MAX_BUCKETS_LISTED
     if "max-buckets" in query:
-        limit = codec.integer(query["max-buckets"], "max-buckets", 1, limits.MAX_BUCKETS_LISTED)
+        limit = codec.parse_integer(
+            query["max-buckets"], "max-buckets", 1, limits.MAX_BUCKETS_LISTED
+        )
     after = codec.parse_list_token(token) if (token := query.get("continuation-token")) else ""
     region = query.get("bucket-region")
     found = sorted(
@@ -102,7 +104,9 @@ async def create(request: Request) -> Reply:
     wire.refuse_unsupported(request.headers)
     _check_location(xml_bodies.location_constraint(request.document), request.services.region)
     store, bucket, owner = request.store, request.bucket, request.owner
-    settings = of_new_bucket(request) | object_lock.of_new_bucket(request.headers)
+    settings = new_bucket_acl_settings(request) | object_lock.new_bucket_lock_settings(
+        request.headers
+    )
     settings |= await _tags_of_new_bucket(request)
     await _check_settings(request, settings)
     try:
@@ -125,7 +129,7 @@ async def create(request: Request) -> Reply:
             ) from None
         # In us-east-1, S3 returns 200 when the owner creates the bucket again, and clients rely on it.
         if settings.get(ACL) != info.settings.get(ACL):
-            await reset_bucket(request, settings.get(ACL, ""))
+            await reset_bucket_acl(request, settings.get(ACL, ""))
     return Reply(headers=[(b"Location", f"/{bucket}".encode("ascii"))])
 
 
@@ -145,7 +149,7 @@ async def _tags_of_new_bucket(request: Request) -> dict[str, str]:
     if not tags:
         return {}
     await request.allow("s3:TagResource", request.bucket)
-    return {TAGGING.setting: tagging_text(tags)}
+    return {TAGGING.setting: tagging_document(tags)}
 
 
 def _check_location(wanted: str, region: str) -> None:
@@ -188,12 +192,12 @@ async def get_versioning(request: Request) -> Reply:
 
 
 async def put_versioning(request: Request) -> Reply:
-    document = grammar.read(
+    document = grammar.parse_document(
         request.document,
         "VersioningConfiguration",
         {"VersioningConfiguration": "Status? MfaDelete?"},
     )
-    values = {xml_bodies.local(child.tag): (child.text or "").strip() for child in document}
+    values = {xml_bodies.local_name(child.tag): (child.text or "").strip() for child in document}
     state = values.get("Status", "")
     if state not in (ENABLED, SUSPENDED):
         raise CodedError(

@@ -11,9 +11,9 @@ from node.model.versions import client_visible_id
 from node.protocol.record import Kind, Record
 from node.s3 import errors
 from node.s3.handlers import object_lock
-from node.s3.handlers.steps.events import announce_all
+from node.s3.handlers.steps.events import queue_removal_events
 from node.s3.messages import xml_bodies
-from node.s3.replies import requested_version
+from node.s3.response_fields import requested_version
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import EMPTY, Xml, element, fields, join
 
@@ -38,7 +38,7 @@ async def delete_many(request: Request) -> Reply:
         for number, record in outcomes.items()
         if isinstance(record, Record)
     }
-    outcomes |= await announce_all(request, events)
+    outcomes |= await queue_removal_events(request, events)
     results = [
         _result_element(entry, outcomes[number], quiet) for number, entry in enumerate(entries)
     ]

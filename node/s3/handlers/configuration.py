@@ -35,10 +35,10 @@ def tags_of(document: Element, most: int, inside: str = "TagSet") -> dict[str, s
     """Returns the tags in the document's element `inside`. Raises InvalidTag."""
     found: dict[str, str] = {}
     for tag in document.iterfind(f"{{*}}{inside}/{{*}}Tag"):
-        name = grammar.text(tag, "Key")
+        name = grammar.child_text(tag, "Key")
         if name in found:
             raise CodedError("InvalidTag", "Cannot provide multiple Tags with the same key")
-        found[name] = grammar.text(tag, "Value")
+        found[name] = grammar.child_text(tag, "Value")
     wire.check_tags(found, most)
     return found
 
@@ -47,7 +47,7 @@ def tag_elements(tags: Mapping[str, str]) -> list[Xml]:
     return [element("Tag", fields(Key=name, Value=value)) for name, value in tags.items()]
 
 
-def tagging_text(tags: Mapping[str, str]) -> str:
+def tagging_document(tags: Mapping[str, str]) -> str:
     """Returns a Tagging document in its stored form."""
     content = fields(TagSet=tag_elements(tags))
     return element("Tagging", content, attributes={"xmlns": NAMESPACE}).markup
@@ -84,9 +84,9 @@ class Configuration:
         return document_reply(Xml(text))
 
     async def put(self, request: Request) -> Reply:
-        document = grammar.read(request.document, self.root, self.grammar)
+        document = grammar.parse_document(request.document, self.root, self.grammar)
         self.check(document)
-        text, derived = grammar.text_of(document), self.derived(document)
+        text, derived = grammar.serialize(document), self.derived(document)
 
         def change(settings: dict[str, str]) -> None:
             settings[self.setting] = text
@@ -162,7 +162,7 @@ PUBLIC_ACCESS_BLOCK = Configuration(
 OWNERSHIPS = (rules.ENFORCED, rules.PREFERRED, rules.WRITER)
 
 
-def ownership_text(ownership: str) -> str:
+def ownership_document(ownership: str) -> str:
     """Returns an OwnershipControls document in its stored form."""
     rule = fields(Rule=fields(ObjectOwnership=ownership))
     return element("OwnershipControls", rule, attributes={"xmlns": NAMESPACE}).markup
@@ -252,7 +252,7 @@ async def put_lifecycle(request: Request) -> Reply:
             ArgumentName=_MINIMUM,
         )
     rules = lifecycle_rules.parse_rules(
-        grammar.read(request.document, LIFECYCLE.root, LIFECYCLE.grammar)
+        grammar.parse_document(request.document, LIFECYCLE.root, LIFECYCLE.grammar)
     )
     for name in {each.storage_class for rule in rules if rule for each in rule.transitions}:
         if name not in request.services.storage_classes:
@@ -269,7 +269,7 @@ async def put_lifecycle(request: Request) -> Reply:
 
 # ---- transfer acceleration: only Suspended is accepted -------------------------------------------
 def _check_suspended(document: Element) -> None:
-    status = grammar.text(document, "Status", "Suspended")
+    status = grammar.child_text(document, "Status", "Suspended")
     if status != "Suspended":
         raise CodedError("NotImplemented", f"Status {status[:100]} is not implemented")
 
@@ -284,7 +284,10 @@ ACCELERATE = Configuration(
 
 # ---- Requester Pays ------------------------------------------------------------------------------
 def _check_payer(document: Element) -> None:
-    if grammar.text(document, "Payer") not in (requester_pays.REQUESTER, requester_pays.OWNER):
+    if grammar.child_text(document, "Payer") not in (
+        requester_pays.REQUESTER,
+        requester_pays.OWNER,
+    ):
         raise malformed()
 
 
@@ -313,12 +316,14 @@ def _log_target(document: Element) -> LogDestination | None:
     dates = None
     partitioned = enabled.find("{*}TargetObjectKeyFormat/{*}PartitionedPrefix")
     if partitioned is not None:
-        source = grammar.text(partitioned, "PartitionDateSource", PartitionDateSource.EVENT)
+        source = grammar.child_text(partitioned, "PartitionDateSource", PartitionDateSource.EVENT)
         if source not in list(PartitionDateSource):
             raise malformed(f"PartitionDateSource must be one of {', '.join(PartitionDateSource)}")
         dates = PartitionDateSource(source)
     return LogDestination(
-        grammar.text(enabled, "TargetBucket"), grammar.text(enabled, "TargetPrefix"), dates
+        grammar.child_text(enabled, "TargetBucket"),
+        grammar.child_text(enabled, "TargetPrefix"),
+        dates,
     )
 
 
@@ -338,7 +343,7 @@ LOGGING = Configuration(
 
 async def put_logging(request: Request) -> Reply:
     """Configures access logging. The target bucket must have the same owner and be writable by the caller."""
-    document = grammar.read(request.document, LOGGING.root, LOGGING.grammar)
+    document = grammar.parse_document(request.document, LOGGING.root, LOGGING.grammar)
     target = _log_target(document)
     if target is not None:
         source = await request.store.head_bucket(request.bucket, deadline=request.deadline)
@@ -357,7 +362,7 @@ async def put_logging(request: Request) -> Reply:
             place = f"{account}/{request.services.region}/{request.bucket}/"
             target = LogDestination(target.bucket, target.prefix + place, target.dates)
         await request.allow("s3:PutObject", target.bucket, target.prefix + "log")
-    setting = {access_log.TARGET: access_log.target_setting(target)}
+    setting = {access_log.TARGET: access_log.encode_log_destination(target)}
     return await replace(LOGGING, derived=lambda _: setting).put(request)
 
 
@@ -382,7 +387,7 @@ NOTIFICATION = Configuration(
 
 async def put_notification(request: Request) -> Reply:
     """Configures event notifications. Every destination must be a configured webhook."""
-    document = grammar.read(request.document, NOTIFICATION.root, NOTIFICATION.grammar)
+    document = grammar.parse_document(request.document, NOTIFICATION.root, NOTIFICATION.grammar)
     for rule in notifications.parse_rules(document):
         rule.check_filter()
         if rule.target not in request.services.webhooks:
@@ -402,7 +407,7 @@ def _default_encryption(document: Element) -> dict[str, str]:
     default = document.find("{*}Rule/{*}ApplyServerSideEncryptionByDefault")
     if default is None:
         raise malformed()
-    method = grammar.text(default, "SSEAlgorithm")
+    method = grammar.child_text(default, "SSEAlgorithm")
     key = default.findtext("{*}KMSMasterKeyID", "").strip()
     if method not in (Method.S3, Method.KMS) or (key and method != Method.KMS):
         raise malformed()

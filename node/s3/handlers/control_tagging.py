@@ -6,7 +6,7 @@ from collections.abc import Callable
 from urllib.parse import parse_qsl
 
 from node import limits
-from node.s3.handlers.configuration import TAGGING, tag_elements, tagging_text, tags_of
+from node.s3.handlers.configuration import TAGGING, tag_elements, tagging_document, tags_of
 from node.s3.messages import grammar, xml_bodies
 from node.s3.messages import headers as wire
 from node.s3.types import Reply, Request, xml_reply
@@ -31,7 +31,7 @@ async def list_tags(request: Request) -> Reply:
 
 async def tag(request: Request) -> Reply:
     """Adds tags to the bucket's existing ones."""
-    document = grammar.read(request.document, "TagResourceRequest", _GRAMMAR)
+    document = grammar.parse_document(request.document, "TagResourceRequest", _GRAMMAR)
     new = tags_of(document, limits.MAX_BUCKET_TAGS, "Tags")
     return await _change(request, lambda tags: tags | new)
 
@@ -49,7 +49,7 @@ async def _change(request: Request, change: Callable[[dict[str, str]], dict[str,
         tags = change(_kept(settings.pop(TAGGING.setting, None)))
         wire.check_tags(tags, limits.MAX_BUCKET_TAGS)
         if tags:
-            settings[TAGGING.setting] = tagging_text(tags)
+            settings[TAGGING.setting] = tagging_document(tags)
 
     await request.store.configure_bucket(request.bucket, apply, deadline=request.deadline)
     return Reply(status=204)

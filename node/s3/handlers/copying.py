@@ -12,12 +12,16 @@ from node.model.versions import client_visible_id
 from node.protocol.record import Record
 from node.s3.handlers.objects import new_object
 from node.s3.handlers.status_headers import status_headers
-from node.s3.handlers.steps.events import announce
+from node.s3.handlers.steps.events import queue_event
 from node.s3.handlers.steps.object_records import authorize_not_found
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.codec import Headers
-from node.s3.replies import checksum_elements, requested_version, version_and_encryption_headers
+from node.s3.response_fields import (
+    checksum_elements,
+    requested_version,
+    version_and_encryption_headers,
+)
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import fields
 
@@ -123,7 +127,7 @@ async def copy_object(request: Request) -> Reply:
         raise
     except IsDeleteMarker as error:
         raise _no_source() from error
-    await announce(request, "ObjectCreated:Copy", record)
+    await queue_event(request, "ObjectCreated:Copy", record)
     content = fields(LastModified=codec.iso_date(record.mtime_ns), ETag=f'"{record.etag}"')
     reply = xml_reply("CopyObjectResult", content, checksum_elements(record.checksums))
     reply.headers += [*version_and_encryption_headers(record), *_source_header(version)]
@@ -133,7 +137,7 @@ async def copy_object(request: Request) -> Reply:
 
 async def copy_part(request: Request) -> Reply:
     query = request.query
-    number = codec.integer(query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
+    number = codec.parse_integer(query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
     bucket, key, version = await _source(request)
     text = request.headers.get("x-amz-copy-source-range")
     conditions = wire.conditions(request.headers, _SOURCE)

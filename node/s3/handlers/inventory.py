@@ -5,7 +5,12 @@ from __future__ import annotations
 from node import limits
 from node.errors import CodedError, NoSuchBucket
 from node.model.inventory_manifest import data_key
-from node.model.inventory_rules import Inventory, documents_of, parse_configuration, store_documents
+from node.model.inventory_rules import (
+    Inventory,
+    parse_configuration,
+    store_documents,
+    stored_configurations,
+)
 from node.s3.messages import codec, grammar
 from node.s3.types import Reply, Request, document_reply, xml_reply
 from node.xml_writer import Xml, fields
@@ -29,7 +34,7 @@ async def get(request: Request) -> Reply:
     if not request.query["id"]:
         return await list_all(request)
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
-    text = documents_of(info.settings).get(request.query["id"])
+    text = stored_configurations(info.settings).get(request.query["id"])
     if text is None:
         raise _missing()
     return document_reply(Xml(text))
@@ -39,7 +44,7 @@ async def list_all(request: Request) -> Reply:
     token = request.query.get("continuation-token", "")
     after = _after(token) if token else ""
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
-    documents = documents_of(info.settings)
+    documents = stored_configurations(info.settings)
     left = [name for name in documents if name > after]
     page = left[: limits.INVENTORIES_LISTED]
     more = len(left) > len(page)
@@ -62,15 +67,15 @@ def _after(token: str) -> str:
 
 async def put(request: Request) -> Reply:
     """Stores a configuration. The destination bucket must have the same owner and be writable by the caller."""
-    document = grammar.read(request.document, ROOT, GRAMMAR)
+    document = grammar.parse_document(request.document, ROOT, GRAMMAR)
     inventory = parse_configuration(document)
     if inventory.inventory_id != request.query.get("id"):
         raise CodedError("IdMismatch", "Document ID does not match the specified configuration ID.")
     await _check_destination(request, inventory)
-    text = grammar.text_of(document)
+    text = grammar.serialize(document)
 
     def change(settings: dict[str, str]) -> None:
-        store_documents(settings, documents_of(settings) | {inventory.inventory_id: text})
+        store_documents(settings, stored_configurations(settings) | {inventory.inventory_id: text})
 
     await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
     return Reply()
@@ -98,7 +103,7 @@ async def _check_destination(request: Request, inventory: Inventory) -> None:
 
 async def delete(request: Request) -> Reply:
     def change(settings: dict[str, str]) -> None:
-        documents = documents_of(settings)
+        documents = stored_configurations(settings)
         if documents.pop(request.query.get("id", ""), None) is None:
             raise _missing()
         store_documents(settings, documents)

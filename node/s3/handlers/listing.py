@@ -13,7 +13,7 @@ from node.model.cold_storage import storage_class
 from node.model.listings import ListedObject, ListedVersion, Listing
 from node.model.versions import client_visible_id
 from node.s3.messages import codec
-from node.s3.replies import checksum_kinds, owner_element, requested_version
+from node.s3.response_fields import checksum_kinds, owner_element, requested_version
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import Xml, fields, rows
 
@@ -61,7 +61,7 @@ def list_query(request: Request, limit_name: str = "max-keys") -> ListQuery:
             ArgumentValue=encoding[:100],
         )
     text = query.get(limit_name) or str(limits.MAX_LIST_KEYS)
-    limit = codec.integer(text, limit_name, 0, 2**31 - 1)
+    limit = codec.parse_integer(text, limit_name, 0, 2**31 - 1)
     return ListQuery(
         prefix=query.get("prefix", ""),
         delimiter=query.get("delimiter", ""),

@@ -12,11 +12,11 @@ from node.model.listings import UploadListing
 from node.s3.handlers.listing import list_query
 from node.s3.handlers.objects import new_object
 from node.s3.handlers.status_headers import status_headers
-from node.s3.handlers.steps.events import announce
+from node.s3.handlers.steps.events import queue_event
 from node.s3.messages import codec, encryption, xml_bodies
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body
-from node.s3.replies import (
+from node.s3.response_fields import (
     checksum_elements,
     checksum_headers,
     etag_header,
@@ -46,7 +46,7 @@ async def create(request: Request) -> Reply:
 async def upload_part(request: Request) -> Reply:
     assert request.auth is not None
     headers, query = request.headers, request.query
-    number = codec.integer(query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
+    number = codec.parse_integer(query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
     wire.refuse_unsupported(headers)
     wanted = wire.checksum_algorithm(
         headers.get("x-amz-sdk-checksum-algorithm", ""), "x-amz-sdk-checksum-algorithm"
@@ -89,7 +89,7 @@ async def complete(request: Request) -> Reply:
         conditions=wire.write_conditions(headers),
         deadline=request.deadline,
     )
-    await announce(request, "ObjectCreated:CompleteMultipartUpload", record)
+    await queue_event(request, "ObjectCreated:CompleteMultipartUpload", record)
     reply = xml_reply(
         "CompleteMultipartUploadResult",
         fields(Location=_location(request), Bucket=request.bucket, Key=request.key),
@@ -121,7 +121,7 @@ def _object_size(headers: dict[str, str]) -> int | None:
     """Returns the total size that the client expects, if it gave one."""
     name = "x-amz-mp-object-size"
     text = headers.get(name)
-    return None if text is None else codec.integer(text, name, 0, limits.MAX_OBJECT_BYTES)
+    return None if text is None else codec.parse_integer(text, name, 0, limits.MAX_OBJECT_BYTES)
 
 
 def _location(request: Request) -> str:
@@ -140,10 +140,10 @@ async def abort(request: Request) -> Reply:
 async def list_parts(request: Request) -> Reply:
     query = request.query
     limit = min(
-        codec.integer(query.get("max-parts") or "1000", "max-parts", 0, 2**31 - 1),
+        codec.parse_integer(query.get("max-parts") or "1000", "max-parts", 0, 2**31 - 1),
         limits.MAX_LIST_KEYS,
     )
-    after = codec.integer(
+    after = codec.parse_integer(
         query.get("part-number-marker") or "0", "part-number-marker", 0, 2**31 - 1
     )
     found = await request.store.list_parts(

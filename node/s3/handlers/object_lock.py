@@ -21,7 +21,7 @@ from node.model.versions import ENABLED, VERSIONING
 from node.s3.handlers.steps.object_records import head_record
 from node.s3.messages import codec, grammar
 from node.s3.messages.xml_bodies import malformed
-from node.s3.replies import requested_version
+from node.s3.response_fields import requested_version
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import element, fields
 
@@ -62,15 +62,19 @@ async def get_configuration(request: Request) -> Reply:
 
 async def put_configuration(request: Request) -> Reply:
     """Enables Object Lock permanently. A document without a rule removes the default retention."""
-    document = grammar.read(request.document, "ObjectLockConfiguration", CONFIGURATION_GRAMMAR)
-    if grammar.text(document, "ObjectLockEnabled") != "Enabled":
+    document = grammar.parse_document(
+        request.document, "ObjectLockConfiguration", CONFIGURATION_GRAMMAR
+    )
+    if grammar.child_text(document, "ObjectLockEnabled") != "Enabled":
         raise malformed("ObjectLockEnabled must be Enabled")
     default = ""
     if (retention := document.find("{*}Rule/{*}DefaultRetention")) is not None:
-        periods = [(unit, t) for unit in ("Days", "Years") for t in grammar.texts(retention, unit)]
+        periods = [
+            (unit, t) for unit in ("Days", "Years") for t in grammar.child_texts(retention, unit)
+        ]
         if len(periods) != 1:
             raise malformed("DefaultRetention needs either Days or Years")
-        mode, (unit, text) = _mode(grammar.text(retention, "Mode")), periods[0]
+        mode, (unit, text) = _mode(grammar.child_text(retention, "Mode")), periods[0]
         default = str(DefaultRetention(mode=mode, count=_period(unit, text), unit=unit))
 
     def change(settings: dict[str, str]) -> None:
@@ -90,12 +94,12 @@ async def put_configuration(request: Request) -> Reply:
 def _period(unit: str, text: str) -> int:
     most = MAX_RETENTION_YEARS * (365 if unit == "Days" else 1)
     try:
-        return codec.integer(text.strip(), unit, 1, most)
+        return codec.parse_integer(text.strip(), unit, 1, most)
     except CodedError as error:
         raise CodedError("InvalidRetentionPeriod", str(error)) from error
 
 
-def of_new_bucket(headers: Mapping[str, str]) -> dict[str, str]:
+def new_bucket_lock_settings(headers: Mapping[str, str]) -> dict[str, str]:
     """Returns the Object Lock settings from the CreateBucket headers."""
     asked = headers.get("x-amz-bucket-object-lock-enabled", "false").lower()
     if asked not in ("true", "false"):
@@ -124,13 +128,13 @@ async def get_retention(request: Request) -> Reply:
 
 async def put_retention(request: Request) -> Reply:
     """Sets a version's retention. An empty document removes it, if that is allowed."""
-    document = grammar.read(request.document, "Retention", RETENTION_GRAMMAR)
+    document = grammar.parse_document(request.document, "Retention", RETENTION_GRAMMAR)
     await _check_bucket(request)
     now_ns = int(request.services.clock.now() * 1e9)
     mode, until_ns = None, 0
     if len(document):
-        mode = _mode(grammar.text(document, "Mode"))
-        until_ns = _until(grammar.text(document, "RetainUntilDate"), now_ns)
+        mode = _mode(grammar.child_text(document, "Mode"))
+        until_ns = _until(grammar.child_text(document, "RetainUntilDate"), now_ns)
     bypass = await bypasses_governance(request, request.key)
     await _protect(
         request,
@@ -148,8 +152,8 @@ async def get_legal_hold(request: Request) -> Reply:
 
 
 async def put_legal_hold(request: Request) -> Reply:
-    document = grammar.read(request.document, "LegalHold", LEGAL_HOLD_GRAMMAR)
-    status = grammar.text(document, "Status")
+    document = grammar.parse_document(request.document, "LegalHold", LEGAL_HOLD_GRAMMAR)
+    status = grammar.child_text(document, "Status")
     if status not in ("ON", "OFF"):
         raise malformed("The legal hold Status must be ON or OFF")
     await _check_bucket(request)
@@ -201,7 +205,7 @@ def is_requested(headers: Mapping[str, str]) -> bool:
     return any(headers.get(name) for name in (_MODE, _UNTIL, _HOLD))
 
 
-async def of_new_object(request: Request) -> dict[str, str]:
+async def new_object_lock_metadata(request: Request) -> dict[str, str]:
     """Returns the system metadata for the Object Lock headers of a write."""
     headers = request.headers
     if not is_requested(headers):

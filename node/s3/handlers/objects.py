@@ -14,14 +14,14 @@ from node.model.versions import client_visible_id
 from node.protocol.record import Kind, Record
 from node.s3.handlers import acl, object_lock
 from node.s3.handlers.status_headers import status_headers
-from node.s3.handlers.steps.events import announce, announce_removal
+from node.s3.handlers.steps.events import queue_event, queue_removal_event
 from node.s3.handlers.steps.incoming_replicas import accept_replica
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body
 from node.s3.messages.codec import Headers
 from node.s3.messages.header_support import are_routine
-from node.s3.replies import (
+from node.s3.response_fields import (
     checksum_headers,
     checksum_type,
     etag_header,
@@ -43,8 +43,8 @@ async def new_object(request: Request) -> NewObject:
         await request.allow("s3:PutObjectTagging", request.bucket, request.key)
     protection: dict[str, str] = {}
     if object_lock.is_requested(headers):
-        protection = await object_lock.of_new_object(request)
-    owner, system = await acl.of_new_object(request)
+        protection = await object_lock.new_object_lock_metadata(request)
+    owner, system = await acl.new_object_ownership(request)
     system |= protection
     if REPLICA_HEADER in headers:
         system |= await accept_replica(request, "s3:ReplicateObject")
@@ -97,7 +97,7 @@ async def put(request: Request) -> Reply:
         or info.generation != record.bucket_generation
         or record.system
     ):
-        await announce(request, "ObjectCreated:Put", record)
+        await queue_event(request, "ObjectCreated:Put", record)
         reply.headers += [
             *version_and_encryption_headers(record),
             *await status_headers(request, record),
@@ -152,7 +152,7 @@ def _range_and_part(request: Request) -> tuple[ByteRange | None, int | None]:
         raise CodedError(
             "InvalidRequest", "Cannot specify both Range header and partNumber query parameter"
         )
-    return None, codec.integer(request.query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
+    return None, codec.parse_integer(request.query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
 
 
 async def _if_range(request: Request, byte_range: ByteRange) -> ByteRange | None:
@@ -245,7 +245,7 @@ async def delete(request: Request) -> Reply:
         system=await accept_replica(request, "s3:ReplicateDelete"),
         deadline=request.deadline,
     )
-    await announce_removal(request, gone, version)
+    await queue_removal_event(request, gone, version)
     headers: Headers = []
     if gone is not None and gone.kind == Kind.MARKER:
         headers.append((b"x-amz-delete-marker", b"true"))

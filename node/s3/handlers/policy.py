@@ -11,7 +11,7 @@ from iam.public import is_public
 from node.errors import CodedError
 from node.observe.log import get_logger
 from node.s3.authorization import acl, principals
-from node.s3.authorization.access import PUBLIC_ACCESS_BLOCK, blocked_flags
+from node.s3.authorization.access import PUBLIC_ACCESS_BLOCK, public_access_block_flags
 from node.s3.authorization.principals import POLICY
 from node.s3.handlers.configuration import remove_setting
 from node.s3.types import Reply, Request, xml_reply
@@ -46,7 +46,7 @@ async def put(request: Request) -> Reply:
     public = is_public(document)
 
     def change(settings: dict[str, str]) -> None:
-        blocked = blocked_flags(settings.get(PUBLIC_ACCESS_BLOCK, ""))
+        blocked = public_access_block_flags(settings.get(PUBLIC_ACCESS_BLOCK, ""))
         if public and "BlockPublicPolicy" in blocked:
             raise AuthError(
                 "AccessDenied", "Public policies are blocked by the BlockPublicPolicy setting"

@@ -17,22 +17,22 @@ from iam.post_policy import PostPolicy
 from node import limits, xml_writer
 from node.errors import CodedError, HoldfastError, Shed
 from node.model import names
-from node.model.checksums import Digest, new_digest, text_of
+from node.model.checksums import Digest, base64_digest, new_digest
 from node.model.listings import CompletedPart
 from node.model.objects import Body, NewObject
 from node.protocol.record import Record
 from node.s3.authorization.context import condition_context
 from node.s3.handlers.configuration import TAGGING_GRAMMAR, tags_of
 from node.s3.handlers.objects import new_object
-from node.s3.handlers.steps.events import announce
+from node.s3.handlers.steps.events import queue_event
 from node.s3.messages import encryption, grammar, header_support
 from node.s3.messages import headers as wire
-from node.s3.messages.body import RequestBody, check_claims, open_body
+from node.s3.messages.body import RequestBody, open_body, verify_checksums
 from node.s3.messages.codec import text_header
 from node.s3.messages.forms import Form
-from node.s3.replies import checksum_headers, etag_header, version_and_encryption_headers
+from node.s3.response_fields import checksum_headers, etag_header, version_and_encryption_headers
 from node.s3.types import Reply, Request
-from node.shards.bodies import BytesBody
+from node.shards.upload_bodies import BytesBody
 from node.xml_writer import element
 
 _HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9a-z-]+")
@@ -57,7 +57,7 @@ async def post(request: Request) -> Reply:
     policy = await _admit(request, form, fields)
     new = await new_object(request)
     record = await _store_file(request, form, policy, new)
-    await announce(request, "ObjectCreated:Post", record)
+    await queue_event(request, "ObjectCreated:Post", record)
     return _reply(request, fields, record)
 
 
@@ -104,7 +104,7 @@ def _headers(fields: dict[str, str]) -> dict[str, str]:
     if fields.get("acl"):
         headers["x-amz-acl"] = fields["acl"]
     if fields.get("tagging"):
-        document = grammar.read(fields["tagging"].encode(), "Tagging", TAGGING_GRAMMAR)
+        document = grammar.parse_document(fields["tagging"].encode(), "Tagging", TAGGING_GRAMMAR)
         headers["x-amz-tagging"] = urlencode(tags_of(document, limits.MAX_TAGS))
     return headers
 
@@ -208,7 +208,7 @@ async def _put_in_parts(
         await form.finish()
         if policy is not None:
             policy.check_size(size)
-        check_claims(claimed, {name: text_of(digest) for name, digest in whole.items()})
+        verify_checksums(claimed, {name: base64_digest(digest) for name, digest in whole.items()})
     except Exception:
         with suppress(HoldfastError):
             await store.abort_upload(bucket, key, upload.upload_id, deadline=deadline)

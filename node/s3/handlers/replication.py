@@ -19,7 +19,7 @@ _MAKING = ("iam:CreateRole", "iam:PutRolePolicy")
 
 async def put(request: Request) -> Reply:
     """Stores the configuration. Every destination must be at a configured remote target."""
-    document = grammar.read(request.document, REPLICATION.root, REPLICATION.grammar)
+    document = grammar.parse_document(request.document, REPLICATION.root, REPLICATION.grammar)
     rules = replication.parse_rules(document)
     for rule in rules:
         target = rule.destination.partition("/")[0]
@@ -29,8 +29,8 @@ async def put(request: Request) -> Reply:
                 f"There is no replication target {target} in HOLDFAST_REPLICATION_TARGETS: write the "
                 "destination as arn:aws:s3:TARGET::BUCKET",
             )
-    role = await _authorize_pass_role(request, grammar.text(document, "Role"))
-    setting = {ROLE: role_setting(grammar.text_of(document), role)}
+    role = await _authorize_pass_role(request, grammar.child_text(document, "Role"))
+    setting = {ROLE: role_setting(grammar.serialize(document), role)}
     reply = await replace(REPLICATION, derived=lambda _: setting).put(request)
     if any(rule.existing for rule in rules):
         await request.store.resync(request.bucket, deadline=request.deadline)

@@ -6,8 +6,8 @@ from node.errors import CodedError
 from node.model.versions import public_id
 from node.s3.handlers.steps.object_records import head_record
 from node.s3.messages import grammar
-from node.s3.messages.codec import integer
-from node.s3.replies import version_header
+from node.s3.messages.codec import parse_integer
+from node.s3.response_fields import version_header
 from node.s3.types import Reply, Request
 
 _GRAMMAR = {
@@ -21,10 +21,10 @@ _MAX_DAYS = 36_500
 
 async def restore(request: Request) -> Reply:
     """Returns 202 if a restore was started, or 200 if an existing copy got a new expiry. `Tier` is ignored."""
-    document = grammar.read(request.document, "RestoreRequest", _GRAMMAR)
+    document = grammar.parse_document(request.document, "RestoreRequest", _GRAMMAR)
     if document.find("{*}Days") is None:
         raise CodedError("MalformedXML", "RestoreRequest must specify Days")
-    days = integer(grammar.text(document, "Days"), "Days", 1, _MAX_DAYS)
+    days = parse_integer(grammar.child_text(document, "Days"), "Days", 1, _MAX_DAYS)
     record = await head_record(request)
     services = request.services
     is_here = await request.store.restore(

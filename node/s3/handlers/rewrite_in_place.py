@@ -16,13 +16,13 @@ from node.buckets.encryption import check_customer_key
 from node.errors import CodedError, PreconditionFailed
 from node.model import cold_storage
 from node.model.encryption import CONTEXT, KEY_ID, METHOD, Method
-from node.model.grants import ACL, grants_of
+from node.model.grants import ACL, parse_grants
 from node.model.objects import NO_CONDITIONS, Conditions, MetadataEdit, NewObject
 from node.model.protection import OBJECT_LOCK
 from node.protocol.record import CLASS_HEADER, Record
 from node.s3.handlers import object_lock
 from node.s3.handlers.objects import new_object
-from node.s3.handlers.steps.events import announce
+from node.s3.handlers.steps.events import queue_event
 from node.s3.messages import codec
 from node.s3.types import Request
 
@@ -31,7 +31,7 @@ _HEADER_NAME = re.compile(r"[a-z0-9!#$%&'*+.^_`|~-]+")
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 
 
-async def headers_for(
+async def copy_request_headers(
     request: Request, source: Record, version: str, edit: MetadataEdit
 ) -> dict[str, str]:
     """Returns the headers of a CopyObject request that reproduces `source`, with `edit` applied."""
@@ -52,7 +52,7 @@ async def headers_for(
 
 
 async def rewrite(request: Request, source: Record, version: str) -> Record:
-    """Copies `source` onto its own key. The request has the headers from `headers_for` and is authorized.
+    """Copies `source` onto its own key. The request has the headers from `copy_request_headers` and is authorized.
 
     Raises PreconditionFailed if another client has replaced the object since `source` was read.
     """
@@ -87,7 +87,7 @@ async def rewrite(request: Request, source: Record, version: str) -> Record:
         conditions=NO_CONDITIONS if version else Conditions(if_match=(source.etag,)),
         deadline=request.deadline,
     )
-    await announce(request, "ObjectCreated:Copy", record)
+    await queue_event(request, "ObjectCreated:Copy", record)
     return record
 
 
@@ -148,7 +148,7 @@ async def _grants(request: Request, source: Record) -> dict[str, str]:
     if not rules.acls_in_force or ACL not in source.system:
         return {}
     grantees: dict[str, list[str]] = {}
-    for grant in grants_of(source.system[ACL], canonical_id(source.owner)):
+    for grant in parse_grants(source.system[ACL], canonical_id(source.owner)):
         header = f"x-amz-grant-{grant.permission.lower().replace('_', '-')}"
         kind = "uri" if "/" in grant.grantee else "id"
         grantees.setdefault(header, []).append(f'{kind}="{grant.grantee}"')

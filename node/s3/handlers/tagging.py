@@ -6,9 +6,9 @@ from node import limits
 from node.protocol import record as records
 from node.s3.authorization.context import tag_context
 from node.s3.handlers.configuration import TAGGING_GRAMMAR, tag_elements, tags_of
-from node.s3.handlers.steps.object_records import head_record, revise_record
+from node.s3.handlers.steps.object_records import head_record, update_record
 from node.s3.messages import grammar
-from node.s3.replies import version_header
+from node.s3.response_fields import version_header
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import fields
 
@@ -22,15 +22,15 @@ async def get(request: Request) -> Reply:
 
 async def put(request: Request) -> Reply:
     """Sets the tags. Authorizes after parsing, because policy conditions may refer to the new tags."""
-    document = grammar.read(request.document, "Tagging", TAGGING_GRAMMAR)
+    document = grammar.parse_document(request.document, "Tagging", TAGGING_GRAMMAR)
     tags = tags_of(document, limits.MAX_TAGS)
     request.context.update(tag_context(tags))
     version = "Version" if "versionId" in request.query else ""
     await request.allow(f"s3:PutObject{version}Tagging", request.bucket, request.key)
-    record = await revise_record(request, lambda record: records.replace(record, tags=tags))
+    record = await update_record(request, lambda record: records.replace(record, tags=tags))
     return Reply(headers=version_header(record))
 
 
 async def delete(request: Request) -> Reply:
-    record = await revise_record(request, lambda record: records.replace(record, tags={}))
+    record = await update_record(request, lambda record: records.replace(record, tags={}))
     return Reply(status=204, headers=version_header(record))

@@ -19,7 +19,7 @@ from node.s3.messages import headers as wire
 from node.s3.messages.codec import Headers
 from node.s3.types import Reply, Request
 from node.s3.website import WebsiteConfig
-from node.xml_writer import element, fields, legal
+from node.xml_writer import element, fields, replace_illegal_characters
 
 CONFIGURATION = Configuration(
     setting=website.WEBSITE,
@@ -63,7 +63,7 @@ async def _site(request: Request) -> WebsiteConfig:
     text = info.settings.get(website.WEBSITE)
     if text is None:
         raise CodedError(*CONFIGURATION.missing)
-    return website.site_of(text)
+    return website.parse_website(text)
 
 
 async def _document(request: Request, site: WebsiteConfig) -> Reply:
@@ -80,7 +80,7 @@ async def _document(request: Request, site: WebsiteConfig) -> Reply:
         missing = errors.translate(error).status in (403, 404)
         if folder or not missing or not await _is_readable(request, f"{key}/{site.index}"):
             raise
-    return _redirect_reply(website.path_of(f"{key}/"), 302)
+    return _redirect_reply(website.url_path(f"{key}/"), 302)
 
 
 async def _object(request: Request, key: str) -> Reply:
@@ -131,7 +131,7 @@ def _error_page(request: Request, fault: ErrorResponse) -> Reply:
         f"Message: {fault.message}",
         f"RequestId: {request.request_id}",
     )
-    items = [element("li", legal(line)) for line in details]
+    items = [element("li", replace_illegal_characters(line)) for line in details]
     html = element("html", fields(head=fields(title=title), body=fields(h1=title, ul=items)))
     headers: Headers = [(b"Content-Type", b"text/html; charset=utf-8")]
     return Reply(

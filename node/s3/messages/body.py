@@ -22,7 +22,7 @@ from iam.sigv4 import Authentication, PayloadKind, Verified
 from node import limits
 from node.errors import CodedError
 from node.http.asgi import STALLED, Receive, ReceiveInto
-from node.model.checksums import Digest, new_digest, text_of
+from node.model.checksums import Digest, base64_digest, new_digest
 from node.model.objects import BodyResult
 from node.s3.messages import headers as wire
 
@@ -137,7 +137,7 @@ class RequestBody:
         if self._received != self.size:
             raise _incomplete(self._received, self.size)
         trailers = self._finish_framing()
-        found = {name: text_of(digest) for name, digest in self._digests.items()}
+        found = {name: base64_digest(digest) for name, digest in self._digests.items()}
         self._compare(found, trailers)
         # A SHA-256 that only the signature required is not stored as an object checksum.
         kept = {name: value for name, value in found.items() if name in self._kept}
@@ -177,7 +177,7 @@ class RequestBody:
                     "InvalidRequest", f"Value for {header} trailing header is invalid."
                 )
             claimed[self._trailer_algorithm] = value
-        check_claims(claimed, found)
+        verify_checksums(claimed, found)
 
     async def _pull(self) -> None:
         """Reads one ASGI message. `receive` returns STALLED if the client times out."""
@@ -204,7 +204,7 @@ class RequestBody:
         self._received = self._decoder.received
 
 
-def check_claims(claimed: Mapping[str, str], found: Mapping[str, str]) -> None:
+def verify_checksums(claimed: Mapping[str, str], found: Mapping[str, str]) -> None:
     """Raises BadDigest unless the client's checksums match the computed ones."""
     for algorithm, value in claimed.items():
         if value != found[algorithm]:

@@ -95,7 +95,7 @@ def parse_list_token(token: str) -> str:
         ) from None
 
 
-def integer(text: str, name: str, low: int, high: int) -> int:
+def parse_integer(text: str, name: str, low: int, high: int) -> int:
     """Parses an integer parameter. Raises InvalidArgument if it is malformed or out of range."""
     try:
         if not text.isascii() or len(text) > 20 or "_" in text:

@@ -24,7 +24,7 @@ XSI = "http://www.w3.org/2001/XMLSchema-instance"
 _TYPE = f"{{{XSI}}}type"  # S3's only attribute: the type of a Grantee
 
 
-def read(data: bytes, root: str, grammar: Grammar) -> Element:
+def parse_document(data: bytes, root: str, grammar: Grammar) -> Element:
     """Parses and validates a document and returns its root. Raises MalformedXML or NotImplemented."""
     if len(data) > limits.MAX_CONFIGURATION_BYTES:
         raise CodedError(
@@ -38,13 +38,13 @@ def read(data: bytes, root: str, grammar: Grammar) -> Element:
 
 
 def _check(element: Element, grammar: Grammar) -> None:
-    name = xml_bodies.local(element.tag)
+    name = xml_bodies.local_name(element.tag)
     if grammar.get(name) == REFUSED:
         raise CodedError("NotImplemented", f"{name} is not implemented")
     known = {item.rstrip("?*+"): item[-1] for item in grammar.get(name, "").split()}
     counts = dict.fromkeys(known, 0)
     for child in element:
-        child_name = xml_bodies.local(child.tag)
+        child_name = xml_bodies.local_name(child.tag)
         if child_name not in known:
             raise xml_bodies.malformed(f"The element {child_name[:100]} is not allowed in {name}")
         counts[child_name] += 1
@@ -57,7 +57,7 @@ def _check(element: Element, grammar: Grammar) -> None:
             raise xml_bodies.malformed(f"{name} has more than one {child_name}")
 
 
-def text_of(element: Element) -> str:
+def serialize(element: Element) -> str:
     """Returns the document in its canonical stored form."""
     return _serialized(element, {"xmlns": NAMESPACE}).markup
 
@@ -66,14 +66,14 @@ def _serialized(element: Element, attributes: dict[str, str]) -> Xml:
     if _TYPE in element.attrib:
         attributes |= {"xmlns:xsi": XSI, "xsi:type": element.attrib[_TYPE]}
     content = [_serialized(child, {}) for child in element] or element.text
-    return xml_writer.element(xml_bodies.local(element.tag), content, attributes=attributes)
+    return xml_writer.element(xml_bodies.local_name(element.tag), content, attributes=attributes)
 
 
-def texts(element: Element, name: str) -> list[str]:
+def child_texts(element: Element, name: str) -> list[str]:
     """Returns the text of every child with this name."""
     return [child.text or "" for child in xml_bodies.children(element, name)]
 
 
-def text(element: Element, name: str, default: str = "") -> str:
+def child_text(element: Element, name: str, default: str = "") -> str:
     """Returns the text of the first child with this name."""
-    return next(iter(texts(element, name)), default)
+    return next(iter(child_texts(element, name)), default)

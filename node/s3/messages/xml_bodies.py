@@ -63,7 +63,7 @@ def parse(data: bytes, root: str) -> Element:
     A byte order mark overrides the declared encoding, because editors re-encode files without updating the
     declaration.
     """
-    mark = text_files.encoding_of(data)
+    mark = text_files.encoding_from_bom(data)
     misspelt = _UTF_8.match(data) is not None
     parser = DefusedXMLParser(
         target=_CappedBuilder(),
@@ -79,26 +79,26 @@ def parse(data: bytes, root: str) -> Element:
         element: Element = parser.close()
     except (ParseError, DefusedXmlException, _TooLarge, ValueError, LookupError):
         raise malformed() from None
-    if local(element.tag) != root:
+    if local_name(element.tag) != root:
         raise malformed()
     return element
 
 
-def local(tag: str) -> str:
+def local_name(tag: str) -> str:
     """Returns an element's name without its namespace."""
     return tag.rpartition("}")[2]
 
 
 def children(element: Element, name: str) -> Iterator[Element]:
     """Returns the children with this name."""
-    return (child for child in element if local(child.tag) == name)
+    return (child for child in element if local_name(child.tag) == name)
 
 
 def _fields(element: Element) -> dict[str, str]:
     """Returns the text of each child by name. Raises MalformedXML for a repeated name."""
     found: dict[str, str] = {}
     for child in element:
-        name = local(child.tag)
+        name = local_name(child.tag)
         if name in found:
             raise malformed()
         found[name] = child.text or ""
@@ -160,7 +160,7 @@ def completed_parts(data: bytes) -> tuple[CompletedPart, ...]:
     for child in children(root, "Part"):
         fields = _fields(child)
         _refuse_rest({name for name in fields if name.startswith("Checksum")}, _OF_PART)
-        number = codec.integer(
+        number = codec.parse_integer(
             fields.get("PartNumber", "").strip(), "PartNumber", 1, limits.MAX_PARTS
         )
         if parts and number <= parts[-1].number:

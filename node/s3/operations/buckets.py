@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from node.s3.handlers import buckets, bulk_deletes, listing, multipart, post_object
 from node.s3.operations import condition_keys
-from node.s3.operations.entry_builders import DEFAULT_POLICY, row, setting
+from node.s3.operations.entry_builders import DEFAULT_POLICY, operation_entry, subresource_entry
 from node.s3.types import BodyKind, Operation, ResourceLevel
 
 BUCKETS: tuple[Operation, ...] = (
-    row(
+    operation_entry(
         "ListBuckets",
         "GET",
         ResourceLevel.SERVICE,
@@ -17,7 +17,7 @@ BUCKETS: tuple[Operation, ...] = (
         optional="max-buckets continuation-token prefix bucket-region",
         authorizes_itself=True,  # a MinIO policy may show some buckets without this permission
     ),
-    row(
+    operation_entry(
         "CreateBucket",
         "PUT",
         ResourceLevel.BUCKET,
@@ -29,9 +29,11 @@ BUCKETS: tuple[Operation, ...] = (
         "the owner creates the bucket again, `us-east-1` returns 200 and resets the ACL; "
         "other regions return 409",
     ),
-    row("HeadBucket", "HEAD", ResourceLevel.BUCKET, "s3:ListBucket", buckets.head),
-    row("DeleteBucket", "DELETE", ResourceLevel.BUCKET, "s3:DeleteBucket", buckets.delete),
-    row(
+    operation_entry("HeadBucket", "HEAD", ResourceLevel.BUCKET, "s3:ListBucket", buckets.head),
+    operation_entry(
+        "DeleteBucket", "DELETE", ResourceLevel.BUCKET, "s3:DeleteBucket", buckets.delete
+    ),
+    operation_entry(
         "GetBucketLocation",
         "GET",
         ResourceLevel.BUCKET,
@@ -39,14 +41,14 @@ BUCKETS: tuple[Operation, ...] = (
         buckets.location,
         query="location",
     ),
-    setting(
+    subresource_entry(
         "GetBucketVersioning",
         "GET",
         "s3:GetBucketVersioning",
         buckets.get_versioning,
         "versioning",
     ),
-    setting(
+    subresource_entry(
         "PutBucketVersioning",
         "PUT",
         "s3:PutBucketVersioning",
@@ -54,7 +56,7 @@ BUCKETS: tuple[Operation, ...] = (
         "versioning",
         "MFA delete is not supported",
     ),
-    row(
+    operation_entry(
         "ListObjects",
         "GET",
         ResourceLevel.BUCKET,
@@ -62,7 +64,7 @@ BUCKETS: tuple[Operation, ...] = (
         listing.list_objects,
         optional="prefix delimiter marker max-keys encoding-type",
     ),
-    row(
+    operation_entry(
         "ListObjectsV2",
         "GET",
         ResourceLevel.BUCKET,
@@ -71,7 +73,7 @@ BUCKETS: tuple[Operation, ...] = (
         query="list-type=2",
         optional="prefix delimiter max-keys encoding-type start-after continuation-token fetch-owner",
     ),
-    row(
+    operation_entry(
         "ListObjectVersions",
         "GET",
         ResourceLevel.BUCKET,
@@ -81,7 +83,7 @@ BUCKETS: tuple[Operation, ...] = (
         optional="prefix delimiter max-keys encoding-type key-marker version-id-marker",
         policy=DEFAULT_POLICY,
     ),
-    row(
+    operation_entry(
         "ListMultipartUploads",
         "GET",
         ResourceLevel.BUCKET,
@@ -90,7 +92,7 @@ BUCKETS: tuple[Operation, ...] = (
         query="uploads",
         optional="prefix delimiter max-uploads encoding-type key-marker upload-id-marker",
     ),
-    row(
+    operation_entry(
         "DeleteObjects",
         "POST",
         ResourceLevel.BUCKET,
@@ -100,7 +102,7 @@ BUCKETS: tuple[Operation, ...] = (
         body=BodyKind.XML,
         authorizes_itself=True,  # authorizes each key
     ),
-    row(
+    operation_entry(
         "PostObject",
         "POST",
         ResourceLevel.BUCKET,

@@ -16,16 +16,16 @@ from node.s3.types import Request
 def retention(request: Request) -> Mapping[str, Any]:
     if not request.document:
         return {}
-    found = grammar.read(request.document, "Retention", object_lock.RETENTION_GRAMMAR)
-    mode, until = (grammar.text(found, name) for name in ("Mode", "RetainUntilDate"))
+    found = grammar.parse_document(request.document, "Retention", object_lock.RETENTION_GRAMMAR)
+    mode, until = (grammar.child_text(found, name) for name in ("Mode", "RetainUntilDate"))
     return lock_context(mode, until, "", request.services.clock.now())
 
 
 def legal_hold(request: Request) -> Mapping[str, Any]:
     if not request.document:
         return {}
-    found = grammar.read(request.document, "LegalHold", object_lock.LEGAL_HOLD_GRAMMAR)
-    return lock_context("", "", grammar.text(found, "Status"), 0.0)
+    found = grammar.parse_document(request.document, "LegalHold", object_lock.LEGAL_HOLD_GRAMMAR)
+    return lock_context("", "", grammar.child_text(found, "Status"), 0.0)
 
 
 def new_bucket(request: Request) -> Mapping[str, Any]:

@@ -4,30 +4,30 @@ from __future__ import annotations
 
 from node.s3.handlers import acl, configuration, inventory, object_lock, replication, website
 from node.s3.handlers import policy as bucket_policy
-from node.s3.operations.entry_builders import ACL_NOTE, document, setting
+from node.s3.operations.entry_builders import ACL_NOTE, configuration_entries, subresource_entry
 from node.s3.types import Operation
 
 CONFIGURATION: tuple[Operation, ...] = (
-    *document("BucketTagging", "s3:%sBucketTagging", configuration.TAGGING, "tagging"),
-    setting("GetBucketPolicy", "GET", "s3:GetBucketPolicy", bucket_policy.get, "policy"),
-    setting("PutBucketPolicy", "PUT", "s3:PutBucketPolicy", bucket_policy.put, "policy"),
-    setting(
+    *configuration_entries("BucketTagging", "s3:%sBucketTagging", configuration.TAGGING, "tagging"),
+    subresource_entry("GetBucketPolicy", "GET", "s3:GetBucketPolicy", bucket_policy.get, "policy"),
+    subresource_entry("PutBucketPolicy", "PUT", "s3:PutBucketPolicy", bucket_policy.put, "policy"),
+    subresource_entry(
         "DeleteBucketPolicy", "DELETE", "s3:DeleteBucketPolicy", bucket_policy.delete, "policy"
     ),
-    setting(
+    subresource_entry(
         "GetBucketPolicyStatus",
         "GET",
         "s3:GetBucketPolicyStatus",
         bucket_policy.status,
         "policyStatus",
     ),
-    *document(
+    *configuration_entries(
         "PublicAccessBlock",
         "s3:%sBucketPublicAccessBlock",
         configuration.PUBLIC_ACCESS_BLOCK,
         "publicAccessBlock",
     ),
-    *document(
+    *configuration_entries(
         "BucketOwnershipControls",
         "s3:%sBucketOwnershipControls",
         configuration.OWNERSHIP,
@@ -35,17 +35,17 @@ CONFIGURATION: tuple[Operation, ...] = (
         note="the default is `BucketOwnerEnforced`; until a value is set, writes may also specify "
         "the ACL `private`",
     ),
-    setting("GetBucketAcl", "GET", "s3:GetBucketAcl", acl.get_bucket, "acl"),
-    setting("PutBucketAcl", "PUT", "s3:PutBucketAcl", acl.put_bucket, "acl", ACL_NOTE),
-    *document("BucketCors", "s3:%sBucketCORS", configuration.CORS, "cors"),
-    setting(
+    subresource_entry("GetBucketAcl", "GET", "s3:GetBucketAcl", acl.get_bucket, "acl"),
+    subresource_entry("PutBucketAcl", "PUT", "s3:PutBucketAcl", acl.put_bucket, "acl", ACL_NOTE),
+    *configuration_entries("BucketCors", "s3:%sBucketCORS", configuration.CORS, "cors"),
+    subresource_entry(
         "GetBucketRequestPayment",
         "GET",
         "s3:GetBucketRequestPayment",
         configuration.REQUEST_PAYMENT.get,
         "requestPayment",
     ),
-    setting(
+    subresource_entry(
         "PutBucketRequestPayment",
         "PUT",
         "s3:PutBucketRequestPayment",
@@ -55,8 +55,10 @@ CONFIGURATION: tuple[Operation, ...] = (
         "`x-amz-request-payer`. There is no billing; the access logs record each requester's "
         "usage",
     ),
-    setting("GetBucketLogging", "GET", "s3:GetBucketLogging", configuration.LOGGING.get, "logging"),
-    setting(
+    subresource_entry(
+        "GetBucketLogging", "GET", "s3:GetBucketLogging", configuration.LOGGING.get, "logging"
+    ),
+    subresource_entry(
         "PutBucketLogging",
         "PUT",
         "s3:PutBucketLogging",
@@ -64,7 +66,7 @@ CONFIGURATION: tuple[Operation, ...] = (
         "logging",
         "the target bucket must have the same owner and be writable by the caller; `TargetGrants` returns 501",
     ),
-    *document(
+    *configuration_entries(
         "BucketAccelerateConfiguration",
         "s3:%sAccelerateConfiguration",
         configuration.ACCELERATE,
@@ -72,14 +74,14 @@ CONFIGURATION: tuple[Operation, ...] = (
         deletes=False,
         note="always suspended; `Enabled` returns 501",
     ),
-    setting(
+    subresource_entry(
         "GetBucketNotificationConfiguration",
         "GET",
         "s3:GetBucketNotification",
         configuration.NOTIFICATION.get,
         "notification",
     ),
-    setting(
+    subresource_entry(
         "PutBucketNotificationConfiguration",
         "PUT",
         "s3:PutBucketNotification",
@@ -87,14 +89,14 @@ CONFIGURATION: tuple[Operation, ...] = (
         "notification",
         "destinations are the configured webhooks; events report created and removed objects",
     ),
-    setting(
+    subresource_entry(
         "GetBucketWebsite",
         "GET",
         "s3:GetBucketWebsite",
         website.CONFIGURATION.get,
         "website",
     ),
-    setting(
+    subresource_entry(
         "PutBucketWebsite",
         "PUT",
         "s3:PutBucketWebsite",
@@ -102,24 +104,24 @@ CONFIGURATION: tuple[Operation, ...] = (
         "website",
         "requires `HOLDFAST_WEBSITE_DOMAIN`; pages are served at `BUCKET.<website domain>`",
     ),
-    setting(
+    subresource_entry(
         "DeleteBucketWebsite",
         "DELETE",
         "s3:DeleteBucketWebsite",
         website.CONFIGURATION.delete,
         "website",
     ),
-    *document(
+    *configuration_entries(
         "BucketEncryption", "s3:%sEncryptionConfiguration", configuration.ENCRYPTION, "encryption"
     ),
-    setting(
+    subresource_entry(
         "GetBucketReplication",
         "GET",
         "s3:GetReplicationConfiguration",
         configuration.REPLICATION.get,
         "replication",
     ),
-    setting(
+    subresource_entry(
         "PutBucketReplication",
         "PUT",
         "s3:PutReplicationConfiguration",
@@ -129,21 +131,21 @@ CONFIGURATION: tuple[Operation, ...] = (
         "requires `iam:PassRole`; `ReplicaModifications`, `ReplicationTime` and `Metrics` "
         "return 501",
     ),
-    setting(
+    subresource_entry(
         "DeleteBucketReplication",
         "DELETE",
         "s3:PutReplicationConfiguration",
         configuration.REPLICATION.delete,
         "replication",
     ),
-    setting(
+    subresource_entry(
         "GetBucketLifecycleConfiguration",
         "GET",
         "s3:GetLifecycleConfiguration",
         configuration.get_lifecycle,
         "lifecycle",
     ),
-    setting(
+    subresource_entry(
         "PutBucketLifecycleConfiguration",
         "PUT",
         "s3:PutLifecycleConfiguration",
@@ -151,14 +153,14 @@ CONFIGURATION: tuple[Operation, ...] = (
         "lifecycle",
         "transitions use the storage classes in `HOLDFAST_STORAGE_CLASSES`",
     ),
-    setting(
+    subresource_entry(
         "DeleteBucketLifecycle",
         "DELETE",
         "s3:PutLifecycleConfiguration",
         configuration.LIFECYCLE.delete,
         "lifecycle",
     ),
-    setting(
+    subresource_entry(
         "GetBucketInventoryConfiguration",
         "GET",
         "s3:GetInventoryConfiguration",
@@ -166,7 +168,7 @@ CONFIGURATION: tuple[Operation, ...] = (
         "inventory id",
         optional="continuation-token",
     ),
-    setting(
+    subresource_entry(
         "PutBucketInventoryConfiguration",
         "PUT",
         "s3:PutInventoryConfiguration",
@@ -176,7 +178,7 @@ CONFIGURATION: tuple[Operation, ...] = (
         "same owner and be writable by the caller",
         optional="id",
     ),
-    setting(
+    subresource_entry(
         "ListBucketInventoryConfigurations",
         "GET",
         "s3:GetInventoryConfiguration",
@@ -184,7 +186,7 @@ CONFIGURATION: tuple[Operation, ...] = (
         "inventory",
         optional="continuation-token",
     ),
-    setting(
+    subresource_entry(
         "DeleteBucketInventoryConfiguration",
         "DELETE",
         "s3:PutInventoryConfiguration",
@@ -192,14 +194,14 @@ CONFIGURATION: tuple[Operation, ...] = (
         "inventory",
         optional="id",
     ),
-    setting(
+    subresource_entry(
         "GetObjectLockConfiguration",
         "GET",
         "s3:GetBucketObjectLockConfiguration",
         object_lock.get_configuration,
         "object-lock",
     ),
-    setting(
+    subresource_entry(
         "PutObjectLockConfiguration",
         "PUT",
         "s3:PutBucketObjectLockConfiguration",

@@ -12,7 +12,7 @@ DEFAULT_POLICY = "DEFAULT"
 ACL_NOTE = "only if Object Ownership enables ACLs; each user is a separate grantee"
 
 
-def row(
+def operation_entry(
     name: str,
     method: str,
     level: ResourceLevel,
@@ -50,7 +50,7 @@ def row(
     )
 
 
-def setting(
+def subresource_entry(
     name: str,
     method: str,
     action: str,
@@ -61,7 +61,7 @@ def setting(
     optional: str = "",
 ) -> Operation:
     """Returns the entry for an operation on a bucket subresource."""
-    return row(
+    return operation_entry(
         name,
         method,
         ResourceLevel.BUCKET,
@@ -75,14 +75,14 @@ def setting(
     )
 
 
-def document(
+def configuration_entries(
     name: str, action: str, kept: Configuration, query: str, *, deletes: bool = True, note: str = ""
 ) -> tuple[Operation, ...]:
     """Returns the Get, Put and Delete entries of a configuration document. Delete requires the Put permission."""
     rows = (
-        setting(f"Get{name}", "GET", action % "Get", kept.get, query),
-        setting(f"Put{name}", "PUT", action % "Put", kept.put, query, note),
+        subresource_entry(f"Get{name}", "GET", action % "Get", kept.get, query),
+        subresource_entry(f"Put{name}", "PUT", action % "Put", kept.put, query, note),
     )
     if not deletes:
         return rows
-    return (*rows, setting(f"Delete{name}", "DELETE", action % "Put", kept.delete, query))
+    return (*rows, subresource_entry(f"Delete{name}", "DELETE", action % "Put", kept.delete, query))

@@ -13,7 +13,7 @@ from node.s3.handlers import (
     tagging,
 )
 from node.s3.operations import condition_keys
-from node.s3.operations.entry_builders import ACL_NOTE, DEFAULT_POLICY, row
+from node.s3.operations.entry_builders import ACL_NOTE, DEFAULT_POLICY, operation_entry
 from node.s3.types import BodyKind, Operation, ResourceLevel
 
 _RESPONSE_OVERRIDES = (
@@ -22,7 +22,7 @@ _RESPONSE_OVERRIDES = (
 )
 
 OBJECTS: tuple[Operation, ...] = (
-    row(
+    operation_entry(
         "PutObject",
         "PUT",
         ResourceLevel.OBJECT,
@@ -31,7 +31,7 @@ OBJECTS: tuple[Operation, ...] = (
         body=BodyKind.PAYLOAD,
         note="up to 5 TiB; multipart uploads up to 48.8 TiB",
     ),
-    row(
+    operation_entry(
         "CopyObject",
         "PUT",
         ResourceLevel.OBJECT,
@@ -40,7 +40,7 @@ OBJECTS: tuple[Operation, ...] = (
         headers="x-amz-copy-source",
         slow=True,
     ),
-    row(
+    operation_entry(
         "GetObject",
         "GET",
         ResourceLevel.OBJECT,
@@ -50,7 +50,7 @@ OBJECTS: tuple[Operation, ...] = (
         optional=f"partNumber versionId {_RESPONSE_OVERRIDES}",
         version_action="s3:GetObjectVersion",
     ),
-    row(
+    operation_entry(
         "HeadObject",
         "HEAD",
         ResourceLevel.OBJECT,
@@ -59,7 +59,7 @@ OBJECTS: tuple[Operation, ...] = (
         optional=f"partNumber versionId {_RESPONSE_OVERRIDES}",
         version_action="s3:GetObjectVersion",
     ),
-    row(
+    operation_entry(
         "DeleteObject",
         "DELETE",
         ResourceLevel.OBJECT,
@@ -68,7 +68,7 @@ OBJECTS: tuple[Operation, ...] = (
         optional="versionId",
         version_action="s3:DeleteObjectVersion",
     ),
-    row(
+    operation_entry(
         "GetObjectAttributes",
         "GET",
         ResourceLevel.OBJECT,
@@ -78,7 +78,7 @@ OBJECTS: tuple[Operation, ...] = (
         optional="versionId",
         version_action="s3:GetObjectVersionAttributes",
     ),
-    row(
+    operation_entry(
         "GetObjectTagging",
         "GET",
         ResourceLevel.OBJECT,
@@ -89,7 +89,7 @@ OBJECTS: tuple[Operation, ...] = (
         version_action="s3:GetObjectVersionTagging",
         policy=DEFAULT_POLICY,
     ),
-    row(
+    operation_entry(
         "PutObjectTagging",
         "PUT",
         ResourceLevel.OBJECT,
@@ -102,7 +102,7 @@ OBJECTS: tuple[Operation, ...] = (
         body=BodyKind.XML,
         policy=DEFAULT_POLICY,
     ),
-    row(
+    operation_entry(
         "DeleteObjectTagging",
         "DELETE",
         ResourceLevel.OBJECT,
@@ -113,7 +113,7 @@ OBJECTS: tuple[Operation, ...] = (
         version_action="s3:DeleteObjectVersionTagging",
         policy=DEFAULT_POLICY,
     ),
-    row(
+    operation_entry(
         "RestoreObject",
         "POST",
         ResourceLevel.OBJECT,
@@ -125,7 +125,7 @@ OBJECTS: tuple[Operation, ...] = (
         policy=DEFAULT_POLICY,
         note="for objects that a lifecycle rule has transitioned to cold storage",
     ),
-    row(
+    operation_entry(
         "GetObjectAcl",
         "GET",
         ResourceLevel.OBJECT,
@@ -136,7 +136,7 @@ OBJECTS: tuple[Operation, ...] = (
         version_action="s3:GetObjectVersionAcl",
         policy=DEFAULT_POLICY,
     ),
-    row(
+    operation_entry(
         "PutObjectAcl",
         "PUT",
         ResourceLevel.OBJECT,
@@ -150,7 +150,7 @@ OBJECTS: tuple[Operation, ...] = (
         note=ACL_NOTE,
     ),
     *(
-        row(
+        operation_entry(
             f"{method.capitalize()}Object{name}",
             method,
             ResourceLevel.OBJECT,
@@ -175,7 +175,7 @@ OBJECTS: tuple[Operation, ...] = (
             ),
         )
     ),
-    row(
+    operation_entry(
         "CreateMultipartUpload",
         "POST",
         ResourceLevel.OBJECT,
@@ -183,7 +183,7 @@ OBJECTS: tuple[Operation, ...] = (
         multipart.create,
         query="uploads",
     ),
-    row(
+    operation_entry(
         "UploadPart",
         "PUT",
         ResourceLevel.OBJECT,
@@ -192,7 +192,7 @@ OBJECTS: tuple[Operation, ...] = (
         query="partNumber uploadId",
         body=BodyKind.PAYLOAD,
     ),
-    row(
+    operation_entry(
         "UploadPartCopy",
         "PUT",
         ResourceLevel.OBJECT,
@@ -202,7 +202,7 @@ OBJECTS: tuple[Operation, ...] = (
         headers="x-amz-copy-source",
         slow=True,
     ),
-    row(
+    operation_entry(
         "CompleteMultipartUpload",
         "POST",
         ResourceLevel.OBJECT,
@@ -212,7 +212,7 @@ OBJECTS: tuple[Operation, ...] = (
         body=BodyKind.XML,
         slow=True,
     ),
-    row(
+    operation_entry(
         "AbortMultipartUpload",
         "DELETE",
         ResourceLevel.OBJECT,
@@ -220,7 +220,7 @@ OBJECTS: tuple[Operation, ...] = (
         multipart.abort,
         query="uploadId",
     ),
-    row(
+    operation_entry(
         "ListParts",
         "GET",
         ResourceLevel.OBJECT,

@@ -12,7 +12,7 @@ from node.s3.handlers.unimplemented import not_implemented
 from node.s3.operations import unsupported
 from node.s3.operations.buckets import BUCKETS
 from node.s3.operations.configuration import CONFIGURATION
-from node.s3.operations.entry_builders import DEFAULT_POLICY, row
+from node.s3.operations.entry_builders import DEFAULT_POLICY, operation_entry
 from node.s3.operations.objects import OBJECTS
 from node.s3.types import BodyKind, Operation, ResourceLevel
 
@@ -20,7 +20,7 @@ IMPLEMENTED: tuple[Operation, ...] = (
     *BUCKETS,
     *CONFIGURATION,
     *(
-        row(
+        operation_entry(
             f"Options{level.capitalize()}",
             "OPTIONS",
             level,
@@ -68,7 +68,7 @@ OPERATIONS: tuple[Operation, ...] = (*IMPLEMENTED, *UNSUPPORTED)
 
 # Static website requests. They are not S3 operations, but have the same limits and timeouts.
 PAGES: tuple[Operation, ...] = (
-    row(
+    operation_entry(
         "GetPage",
         "GET",
         ResourceLevel.PAGE,
@@ -78,7 +78,7 @@ PAGES: tuple[Operation, ...] = (
         policy="GetObject",
         authorizes_itself=True,  # the handler determines the key
     ),
-    row(
+    operation_entry(
         "HeadPage",
         "HEAD",
         ResourceLevel.PAGE,
@@ -87,12 +87,16 @@ PAGES: tuple[Operation, ...] = (
         policy="HeadObject",
         authorizes_itself=True,
     ),
-    row("PreflightPage", "OPTIONS", ResourceLevel.PAGE, "", preflight, policy=DEFAULT_POLICY),
+    operation_entry(
+        "PreflightPage", "OPTIONS", ResourceLevel.PAGE, "", preflight, policy=DEFAULT_POLICY
+    ),
 )
 
 # S3 Control, the account-level API, which Terraform uses for bucket tags.
 CONTROL: tuple[Operation, ...] = tuple(
-    row(name, method, ResourceLevel.CONTROL, action, handler, body=body, policy=DEFAULT_POLICY)
+    operation_entry(
+        name, method, ResourceLevel.CONTROL, action, handler, body=body, policy=DEFAULT_POLICY
+    )
     for name, method, action, handler, body in (
         (
             "ListTagsForResource",

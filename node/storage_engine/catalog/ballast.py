@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from node.limits import MIB
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
 
 DRIVE_BALLAST_BYTES = 64 * MIB

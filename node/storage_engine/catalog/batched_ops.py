@@ -8,7 +8,7 @@ import msgspec
 
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 
 Answer = tuple[drive_ops.Reply, bool]
 

@@ -22,7 +22,7 @@ from node.protocol.register import Entry, Register
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.engine import Engine
 from node.storage_engine.catalog.usage_counters import UsageCounters
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 
 DRIVE_REGISTERS_KEPT = 1024  # decoded registers cached for the next operation
 
@@ -86,17 +86,22 @@ class Catalog:
                     "the catalog has lost its drive id: restore it, or rebuild the drive "
                     "with `holdfast drive rebuild`",
                 )
-            self.put(row_format.ROW_DRIVE, row_format.seal(row_format.ROW_DRIVE, drive_id))
+            self.put(
+                row_format.ROW_DRIVE, row_format.append_checksum(row_format.ROW_DRIVE, drive_id)
+            )
             self.put(
                 row_format.ROW_FORMAT,
                 row_format.encode_generation(row_format.ROW_FORMAT, row_format.CATALOG_FORMAT),
             )
             if not new_cluster:
-                self.put(row_format.ROW_REBUILDING, row_format.seal(row_format.ROW_REBUILDING, b""))
+                self.put(
+                    row_format.ROW_REBUILDING,
+                    row_format.append_checksum(row_format.ROW_REBUILDING, b""),
+                )
             self.tallies.complete()
             clean = True
         else:
-            if row_format.unseal(row_format.ROW_DRIVE, known) != drive_id:
+            if row_format.verified_payload(row_format.ROW_DRIVE, known) != drive_id:
                 raise DriveError(DriveFault.CORRUPT, "the catalog belongs to another drive")
             version = self.get(row_format.ROW_FORMAT)
             stored = (
@@ -129,13 +134,13 @@ class Catalog:
     def _load(self) -> None:
         floor = self.get(row_format.ROW_FLOOR)
         if floor is not None:
-            self.floor = row_format.unseal(row_format.ROW_FLOOR, floor)
+            self.floor = row_format.verified_payload(row_format.ROW_FLOOR, floor)
         view = self.get(row_format.ROW_VIEW)
         if view is not None:
             self.view = row_format.decode_generation(row_format.ROW_VIEW, view)
         for row, value in self._all(row_format.IN_DOUBT):
             key, epoch = row_format.split_in_doubt(row)
-            self.in_doubt.setdefault(key, {})[epoch] = row_format.decode_since(row, value)
+            self.in_doubt.setdefault(key, {})[epoch] = row_format.decode_timestamp(row, value)
         for row, value in self._all(row_format.BUCKET):
             self.generations[row[1:]] = row_format.decode_generation(row, value)
         for row, value in self._all(row_format.STAGED):
@@ -167,7 +172,7 @@ class Catalog:
     def close(self, *, clean: bool) -> None:
         """Writes the last batch and closes. `clean` means that the next start needs no sweep."""
         if clean:
-            self.put(row_format.ROW_CLEAN, row_format.seal(row_format.ROW_CLEAN, b""))
+            self.put(row_format.ROW_CLEAN, row_format.append_checksum(row_format.ROW_CLEAN, b""))
         try:
             self.write_pending_batch()
             self.engine.flush()
@@ -190,12 +195,12 @@ class Catalog:
         """Returns an inline shard stored in its own row, or b"" if it is missing or corrupt."""
         try:
             value = self._shards[row] if row in self._shards else self.engine.get_shard(row)
-            return b"" if value is None else row_format.unseal(row, memoryview(value))
+            return b"" if value is None else row_format.verified_payload(row, memoryview(value))
         except DriveError:
             return b""  # the reader uses another drive and reports this one
 
     def put_shard(self, row: bytes, shard: drive_ops.Shard) -> None:
-        self._shards[row] = row_format.seal(row, shard)
+        self._shards[row] = row_format.append_checksum(row, shard)
 
     def delete_shard(self, row: bytes) -> None:
         self._shards[row] = None
@@ -234,7 +239,7 @@ class Catalog:
     def load(self, key: bytes) -> Register:
         """Loads a key's register."""
         if not 0 < len(key) <= MAX_KEY_BYTES:
-            raise bad_key(key)
+            raise invalid_key_error(key)
         row = row_format.REGISTER + key
         value = self._rows[row] if row in self._rows else self.engine.get(row)
         if value is None:
@@ -250,7 +255,7 @@ class Catalog:
         self.mark(row_format.REGISTER + key)
         since_s = self.wall()
         row = row_format.in_doubt_row(key, epoch)
-        self._rows[row] = row_format.encode_since(row, since_s)
+        self._rows[row] = row_format.encode_timestamp(row, since_s)
         self.in_doubt.setdefault(key, {})[epoch] = since_s
 
     def cache_register(self, key: bytes, register: Register) -> None:
@@ -262,7 +267,7 @@ class Catalog:
     def raise_floor(self, floor: bytes) -> None:
         if floor > self.floor:
             self.floor = floor
-            self.put(row_format.ROW_FLOOR, row_format.seal(row_format.ROW_FLOOR, floor))
+            self.put(row_format.ROW_FLOOR, row_format.append_checksum(row_format.ROW_FLOOR, floor))
             self.mark(row_format.ROW_FLOOR)
 
     def store(self, key: bytes, register: Register) -> None:
@@ -301,7 +306,7 @@ class Catalog:
         if not known:
             self.tombstones += 1
         row = row_format.TOMBSTONE + key
-        self.put(row, row_format.encode_since(row, self.wall()))
+        self.put(row, row_format.encode_timestamp(row, self.wall()))
 
     def hint_tombstone(self, key: bytes) -> None:
         """Restores a tombstone's row if it is missing. The scrub calls this."""
@@ -428,7 +433,7 @@ class Catalog:
                     self.unlinks.append(data_id)
 
 
-def bad_key(key: bytes) -> DriveError:
+def invalid_key_error(key: bytes) -> DriveError:
     return DriveError(DriveFault.BAD_REQUEST, f"invalid key length: {len(key)} bytes")
 
 

@@ -16,7 +16,7 @@ import rocksdict
 
 from node import limits
 from node.protocol.drive_ops import DriveFault
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 
 DRIVE_MEMTABLE_BYTES = 4 * limits.MIB  # for catalog rows; at most three memtables
 DRIVE_SHARD_MEMTABLE_BYTES = 8 * limits.MIB  # for inline shards in their own rows
@@ -39,7 +39,9 @@ class Engine:
         cache = rocksdict.Cache(DRIVE_BLOCK_CACHE_BYTES)
         try:
             self._db = rocksdict.Rdict(
-                path, options_of(cache, blobs=False), {SHARDS: options_of(cache, blobs=True)}
+                path,
+                rocksdb_options(cache, blobs=False),
+                {SHARDS: rocksdb_options(cache, blobs=True)},
             )
             self._shards = self._db.get_column_family(SHARDS)
             self._shards_handle = self._db.get_column_family_handle(SHARDS)
@@ -191,7 +193,7 @@ def _unopened(error: DriveError) -> DriveError:
     return DriveError(DriveFault.CORRUPT, detail)
 
 
-def options_of(cache: rocksdict.Cache, *, blobs: bool) -> rocksdict.Options:
+def rocksdb_options(cache: rocksdict.Cache, *, blobs: bool) -> rocksdict.Options:
     """Returns the options for catalog rows or, with `blobs`, for inline shards in their own rows."""
     options = rocksdict.Options(raw_mode=True)
     options.create_if_missing(True)

@@ -16,10 +16,10 @@ from node.protocol import register as reg
 from node.protocol.drive_ops import DriveFault
 from node.protocol.register import Entry, Register
 from node.storage_engine.catalog import row_format
-from node.storage_engine.catalog.catalog import MAX_KEY_BYTES, Catalog, bad_key
+from node.storage_engine.catalog.catalog import MAX_KEY_BYTES, Catalog, invalid_key_error
 from node.storage_engine.catalog.superseded_commits import SupersededEpochs
 from node.storage_engine.catalog.usage_counters import usage_of
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
 
 Answer = tuple[drive_ops.Reply, bool]
@@ -54,7 +54,7 @@ class KeyOps:
             entries.append(
                 drive_ops.StoredEntry(entry.epoch, row.base, entry.decided, row.record, shard, bare)
             )
-        highest = reg.highest_answered(register, catalog.floor)
+        highest = reg.reported_epoch(register, catalog.floor)
         waits = catalog.marked > catalog.durable and self._waits(key, register)
         return drive_ops.KeyState(highest, catalog.floor, tuple(entries)), waits
 
@@ -148,11 +148,11 @@ class KeyOps:
                 "a drive of the erasure set was replaced after this commit was sent",
             )
         if epoch in self._superseded.since or (register.entries and register.find(epoch)):
-            highest = reg.highest_answered(register, catalog.floor)
+            highest = reg.reported_epoch(register, catalog.floor)
             return drive_ops.CommitVote(True, highest), self._waits(key, register)
         bucket = key.partition(b"\0")[0]
         if record.bucket_generation <= catalog.generations.get(bucket, -1):
-            highest = reg.highest_answered(register, catalog.floor)
+            highest = reg.reported_epoch(register, catalog.floor)
             waits = self._waits(key, register) or catalog.unsynced(row_format.BUCKET + bucket)
             return drive_ops.CommitVote(False, highest, bucket_gone=True), waits
         if isinstance(op, drive_ops.Commit):
@@ -162,7 +162,7 @@ class KeyOps:
         row = row_format.EntryRow(epoch, record.base, op.record, row_format.shard_field(shard))
         after, accepted = reg.commit(register, catalog.floor, record.base, Entry(epoch, False, row))
         if not accepted:
-            highest = reg.highest_answered(register, catalog.floor)
+            highest = reg.reported_epoch(register, catalog.floor)
             recalls_ms = 0 if _never_had(register, epoch) else self._superseded.recalls_ms
             return drive_ops.CommitVote(False, highest, recalls_ms=recalls_ms), self._waits(
                 key, register
@@ -252,7 +252,7 @@ class KeyOps:
     def _mark(self, key: bytes, epoch: bytes, missed: tuple[int, ...]) -> None:
         catalog = self._catalog
         if not 0 < len(key) <= MAX_KEY_BYTES:
-            raise bad_key(key)
+            raise invalid_key_error(key)
         if missed:
             catalog.enqueue(key, epoch, missed)
         if epoch not in catalog.in_doubt.get(key, ()):
@@ -392,7 +392,7 @@ def _never_had(register: Register, epoch: bytes) -> bool:
 
 def _key(key: bytes) -> bytes:
     if not 0 < len(key) <= MAX_KEY_BYTES:
-        raise bad_key(key)
+        raise invalid_key_error(key)
     return key
 
 

@@ -27,7 +27,7 @@ from node.limits import DRIVE_EMBEDDED_SHARD_BYTES
 from node.protocol import epoch as ep
 from node.protocol.drive_ops import DriveFault, ScrubState, UsageCounts
 from node.protocol.register import EntryRow as EntryRow
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 
 T = TypeVar("T")
 B = TypeVar("B", bytes, memoryview)
@@ -87,12 +87,12 @@ _SINCE = struct.Struct(">d")
 _GENERATION = struct.Struct(">q")
 
 
-def seal(row: bytes, payload: bytes | memoryview) -> bytes:
+def append_checksum(row: bytes, payload: bytes | memoryview) -> bytes:
     """Returns the payload with its checksum appended."""
     return b"".join((payload, xxh3_64_digest(payload, xxh3_64_intdigest(row))))
 
 
-def unseal(row: bytes, value: B) -> B:
+def verified_payload(row: bytes, value: B) -> B:
     """Returns the payload of a row. Raises DriveError(CORRUPT) if the checksum fails."""
     payload = value[:-8]
     if len(value) < 8 or xxh3_64_digest(payload, xxh3_64_intdigest(row)) != value[-8:]:
@@ -101,11 +101,11 @@ def unseal(row: bytes, value: B) -> B:
 
 
 def encode(row: bytes, value: msgspec.Struct) -> bytes:
-    return seal(row, _encoder.encode(value))
+    return append_checksum(row, _encoder.encode(value))
 
 
 def _decode(kind: msgspec.msgpack.Decoder[T], row: bytes, value: bytes) -> T:
-    payload = unseal(row, value)
+    payload = verified_payload(row, value)
     try:
         return kind.decode(payload)
     except msgspec.MsgspecError as error:
@@ -141,21 +141,21 @@ def lacks_inline_shard(row: bytes, value: bytes) -> bool:
     return decode_register(row, value).entries[-1].shard == SHARD_LOST
 
 
-def encode_since(row: bytes, since_s: float) -> bytes:
-    return seal(row, _SINCE.pack(since_s))
+def encode_timestamp(row: bytes, since_s: float) -> bytes:
+    return append_checksum(row, _SINCE.pack(since_s))
 
 
-def decode_since(row: bytes, value: bytes) -> float:
-    since_s: float = _SINCE.unpack(unseal(row, value))[0]
+def decode_timestamp(row: bytes, value: bytes) -> float:
+    since_s: float = _SINCE.unpack(verified_payload(row, value))[0]
     return since_s
 
 
 def encode_generation(row: bytes, generation: int) -> bytes:
-    return seal(row, _GENERATION.pack(generation))
+    return append_checksum(row, _GENERATION.pack(generation))
 
 
 def decode_generation(row: bytes, value: bytes) -> int:
-    generation: int = _GENERATION.unpack(unseal(row, value))[0]
+    generation: int = _GENERATION.unpack(verified_payload(row, value))[0]
     return generation
 
 

@@ -14,7 +14,7 @@ from node.protocol.drive_ops import DriveFault
 from node.protocol.register import Entry
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog, data_ids
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 
 MAX_PAGE = 10_000
 _MAX_TOMBSTONES_SEEN = 5_000  # rows examined per request
@@ -132,7 +132,9 @@ class ScanOps:
             if len(names) >= limit:
                 return drive_ops.page_digest(names, more=True)
             try:
-                row_format.unseal(row, value)  # a corrupt row must not match the intact one
+                row_format.verified_payload(
+                    row, value
+                )  # a corrupt row must not match the intact one
                 if row_format.lacks_inline_shard(row, value):
                     names.append(row[1:])
                 elif epoch := row_format.newest_epoch(row, value):
@@ -203,7 +205,7 @@ class ScanOps:
     @staticmethod
     def _since(row: bytes, value: bytes) -> float:
         try:
-            return row_format.decode_since(row, value)
+            return row_format.decode_timestamp(row, value)
         except DriveError:
             return 0.0  # only a hint, so it is safe to treat as old
 

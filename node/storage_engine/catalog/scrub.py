@@ -14,7 +14,7 @@ from node.protocol import record as rec
 from node.protocol.register import Entry
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog, data_ids
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 
 _MAX_FILES = 10_000  # listed per page
 

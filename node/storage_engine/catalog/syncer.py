@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from node import limits
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 
 Encoded = tuple[int, bytes]  # call id, encoded reply
 

@@ -22,7 +22,7 @@ from node.protocol.record import NOTHING, Counted
 from node.protocol.register import Register
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.engine import Engine
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 
 _MAX_PAGE = 10_000
 _NONE = [0, 0, 0, 0]
@@ -76,7 +76,7 @@ class UsageCounters:
         try:
             counted = self._catalog.get(row_format.ROW_COUNTED)
             if counted is not None:
-                self.counted_s = row_format.decode_since(row_format.ROW_COUNTED, counted)
+                self.counted_s = row_format.decode_timestamp(row_format.ROW_COUNTED, counted)
         except DriveError:
             corrupt = True
         if corrupt:
@@ -118,7 +118,8 @@ class UsageCounters:
         """Marks the counters as accurate."""
         self.counted_s = self._catalog.wall()
         self._catalog.put(
-            row_format.ROW_COUNTED, row_format.encode_since(row_format.ROW_COUNTED, self.counted_s)
+            row_format.ROW_COUNTED,
+            row_format.encode_timestamp(row_format.ROW_COUNTED, self.counted_s),
         )
 
     # ---- drive operations ----

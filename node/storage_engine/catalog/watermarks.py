@@ -23,7 +23,7 @@ from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.engine import Engine
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 
 DRIVE_INCARNATIONS_KEPT = 1000  # watermarks of older incarnations are ignored
 ROW_INCARNATIONS = row_format.META + b"openings"
@@ -49,7 +49,9 @@ class WatermarkStore:
         self._known = Watermarks(self._stored())
         row = catalog.get(ROW_INCARNATIONS)
         before = (
-            () if row is None else _incarnations.decode(row_format.unseal(ROW_INCARNATIONS, row))
+            ()
+            if row is None
+            else _incarnations.decode(row_format.verified_payload(ROW_INCARNATIONS, row))
         )
         # A restarted drive process continues the incarnation.
         if ack_record.rollback_checked and before:
@@ -61,7 +63,9 @@ class WatermarkStore:
         ended += [(name, found) for name, _ in before[-1:]]
         kept = [*ended, (self.incarnation, found)][-DRIVE_INCARNATIONS_KEPT:]
         self._ends = dict(kept[:-1])
-        catalog.put(ROW_INCARNATIONS, row_format.seal(ROW_INCARNATIONS, _encoder.encode(kept)))
+        catalog.put(
+            ROW_INCARNATIONS, row_format.append_checksum(ROW_INCARNATIONS, _encoder.encode(kept))
+        )
         catalog.write_pending_batch()
         catalog.engine.flush()
 
@@ -74,7 +78,7 @@ class WatermarkStore:
         if row is None:
             return ()
         try:
-            return _watermarks.decode(row_format.unseal(ROW_WATERMARKS, row))
+            return _watermarks.decode(row_format.verified_payload(ROW_WATERMARKS, row))
         except (DriveError, msgspec.MsgspecError):
             return ()  # other drives also store them
 
@@ -87,7 +91,7 @@ class WatermarkStore:
         news = self._known.learn_all(others)
         if news:
             encoded = _encoder.encode(tuple(self._known))
-            self._catalog.put(ROW_WATERMARKS, row_format.seal(ROW_WATERMARKS, encoded))
+            self._catalog.put(ROW_WATERMARKS, row_format.append_checksum(ROW_WATERMARKS, encoded))
         if op.pass_rollback_check:
             self._ack_record.pass_rollback_check()
         mine = Watermark(self._drive_id, self.incarnation, self._ack_record.acknowledged)
@@ -104,7 +108,12 @@ class WatermarkStore:
         if knew is not None and mark.number <= knew:
             return
         engine.write(
-            {row_format.ROW_ROLLED_BACK: row_format.seal(row_format.ROW_ROLLED_BACK, b"")}, {}
+            {
+                row_format.ROW_ROLLED_BACK: row_format.append_checksum(
+                    row_format.ROW_ROLLED_BACK, b""
+                )
+            },
+            {},
         )
         engine.flush()
         lost = "all writes since its last start" if knew is None else f"{mark.number - knew} writes"
@@ -114,7 +123,11 @@ class WatermarkStore:
 def accept_rollback(engine: Engine, marks: Iterable[Watermark]) -> None:
     """Accepts the data loss by raising the recorded ends to `marks` and clearing the rollback flag."""
     row = engine.get(ROW_INCARNATIONS)
-    openings = () if row is None else _incarnations.decode(row_format.unseal(ROW_INCARNATIONS, row))
+    openings = (
+        ()
+        if row is None
+        else _incarnations.decode(row_format.verified_payload(ROW_INCARNATIONS, row))
+    )
     ends = dict(openings[:-1]) | {name: engine.sequence() for name, _ in openings[-1:]}
     for mark in marks:
         ends[mark.incarnation] = max(mark.number, ends.get(mark.incarnation, 0))
@@ -124,7 +137,7 @@ def accept_rollback(engine: Engine, marks: Iterable[Watermark]) -> None:
     engine.write(
         {
             row_format.ROW_ROLLED_BACK: None,
-            ROW_INCARNATIONS: row_format.seal(ROW_INCARNATIONS, _encoder.encode(kept)),
+            ROW_INCARNATIONS: row_format.append_checksum(ROW_INCARNATIONS, _encoder.encode(kept)),
         },
         {},
     )

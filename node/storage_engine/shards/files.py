@@ -26,10 +26,10 @@ from node import limits
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
-from node.storage_engine.faults import DriveError, of_os_error
+from node.storage_engine.errors import DriveError, from_os_error
 from node.storage_engine.shards.direct_io import DirectFile
 from node.storage_engine.shards.vectored_io import read_all, write_all
-from node.storage_engine.shards.writeback import start_writing
+from node.storage_engine.shards.writeback import start_writeback
 from node.storage_engine.worker_handoff import ARENA_SHIFT
 
 INLINE_IO_MAX_S = 0.002  # I/O that averages less than this runs on the serving thread
@@ -96,7 +96,7 @@ class StagedFile:
             direct.close()
 
 
-class _Timing:
+class _LatencyAverage:
     """A moving average of the time that frame reads or writes take."""
 
     def __init__(self) -> None:
@@ -132,7 +132,7 @@ class ShardFiles:
         self._stages: dict[bytes, StagedFile] = {}
         self.seen: set[bytes] | None = None  # ids opened during a sweep, which must skip them
         self.new_batch = True  # no inline I/O has run in this batch yet
-        self._reads, self._writes = _Timing(), _Timing()
+        self._reads, self._writes = _LatencyAverage(), _LatencyAverage()
         self._leaving: set[bytes] = set()
         self._jobs: queue.SimpleQueue[Operation] = queue.SimpleQueue()
         for number in range(limits.DRIVE_FILE_THREADS):
@@ -313,7 +313,7 @@ class ShardFiles:
             if stage.direct is None:
                 write_all(stage.descriptor, [memoryview(header)], 0)
         except OSError as error:
-            raise of_os_error(error, "creating a shard file", writing=True) from error
+            raise from_os_error(error, "creating a shard file", writing=True) from error
         stage.broken = None
         return drive_ops.Done()
 
@@ -340,11 +340,11 @@ class ShardFiles:
                 stage.leave_direct()
                 write_all(stage.descriptor, [view], op.offset)
         except OSError as error:
-            raise of_os_error(error, "writing a shard file", writing=True) from error
+            raise from_os_error(error, "writing a shard file", writing=True) from error
         end = op.offset + op.length
         stage.wrote(op.offset, end)
         if self._is_behind(stage, op):
-            start_writing(stage.descriptor, stage.started, end - stage.started)
+            start_writeback(stage.descriptor, stage.started, end - stage.started)
             stage.started = end
         self._writes.note(began)
         return drive_ops.Done()
@@ -369,7 +369,7 @@ class ShardFiles:
             if not self._relaxed:
                 layout.sync_directory(os.path.dirname(stage.target))
         except OSError as error:
-            raise of_os_error(error, "syncing a shard file", writing=True) from error
+            raise from_os_error(error, "syncing a shard file", writing=True) from error
         whole()
         self._end(stage)
         return drive_ops.Done()
@@ -401,7 +401,7 @@ class ShardFiles:
             finally:
                 os.close(descriptor)
         except OSError as error:
-            raise of_os_error(error, f"shard file {op.data_id.hex()}", writing=False) from error
+            raise from_os_error(error, f"shard file {op.data_id.hex()}", writing=False) from error
         self._reads.note(began)
         return drive_ops.Count(done)
 
@@ -417,7 +417,7 @@ class ShardFiles:
             if not self._relaxed:  # it may never have been synced
                 os.fsync(descriptor)
         except OSError as error:
-            raise of_os_error(error, "syncing a shard file", writing=True) from error
+            raise from_os_error(error, "syncing a shard file", writing=True) from error
         finally:
             os.close(descriptor)
         found = self._check(op, retired)
@@ -426,7 +426,7 @@ class ShardFiles:
             if not self._relaxed:
                 layout.sync_directory(os.path.dirname(target))
         except OSError as error:
-            raise of_os_error(error, "salvaging a shard file", writing=True) from error
+            raise from_os_error(error, "salvaging a shard file", writing=True) from error
         whole()
         return found
 
@@ -446,7 +446,7 @@ class ShardFiles:
             finally:
                 os.close(descriptor)
         except OSError as error:
-            raise of_os_error(error, f"shard file {op.data_id.hex()}", writing=False) from error
+            raise from_os_error(error, f"shard file {op.data_id.hex()}", writing=False) from error
         return drive_ops.Count(found)
 
     def _scan(self, op: drive_ops.ShardScan) -> drive_ops.Reply:
@@ -464,7 +464,7 @@ class ShardFiles:
             finally:
                 os.close(descriptor)
         except OSError as error:
-            raise of_os_error(error, f"shard file {op.data_id.hex()}", writing=False) from error
+            raise from_os_error(error, f"shard file {op.data_id.hex()}", writing=False) from error
         return drive_ops.ShardScanned(following, read)
 
     def _set_aside(self, target: str) -> None:

@@ -8,7 +8,7 @@ import os
 from erasure import frame
 from erasure.errors import ErasureError
 from node.protocol.drive_ops import DriveFault
-from node.storage_engine.faults import DriveError
+from node.storage_engine.errors import DriveError
 
 
 def check_blocks(descriptor: int, data_id: bytes) -> None:

@@ -25,7 +25,7 @@ def _find() -> Any:
 _sync_file_range = _find()
 
 
-def start_writing(descriptor: int, offset: int, length: int) -> None:
+def start_writeback(descriptor: int, offset: int, length: int) -> None:
     """Starts writeback of a range. Errors surface at the next sync."""
     if _sync_file_range is not None:
         _sync_file_range(descriptor, offset, length, _WRITE)

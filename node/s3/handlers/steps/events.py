@@ -10,7 +10,7 @@ from node.protocol.record import Record
 from node.s3.types import Request
 
 
-async def announce(request: Request, event: str, record: Record, key: str = "") -> None:
+async def queue_event(request: Request, event: str, record: Record, key: str = "") -> None:
     """Queues an event such as ObjectCreated:Put. A failure fails the request, so that the client retries."""
     await request.store.announce(
         request.bucket, key or request.key, event, record, _origin(request), known=request.known
@@ -27,16 +27,16 @@ def _origin(request: Request) -> RequestOrigin:
     )
 
 
-async def announce_all(
+async def queue_removal_events(
     request: Request, removed: Mapping[int, tuple[str, str, Record]]
 ) -> dict[int, HoldfastError]:
     """Queues numbered (key, event, record) removals. Returns the error of each that could not be queued."""
     return await request.store.announce_all(request.bucket, removed, _origin(request))
 
 
-async def announce_removal(
+async def queue_removal_event(
     request: Request, gone: Record | None, version: str, key: str = ""
 ) -> None:
     """Queues the event for `gone`, the result of ObjectStore.delete."""
     if gone is not None:  # None if nothing was deleted
-        await announce(request, removal_event(gone, version), gone, key)
+        await queue_event(request, removal_event(gone, version), gone, key)

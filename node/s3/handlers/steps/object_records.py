@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from node.protocol.record import Record
-from node.s3.replies import requested_version
+from node.s3.response_fields import requested_version
 from node.s3.types import Request
 
 
@@ -23,7 +23,7 @@ async def head_record(request: Request) -> Record:
     )
 
 
-async def revise_record(request: Request, change: Callable[[Record], Record]) -> Record:
+async def update_record(request: Request, change: Callable[[Record], Record]) -> Record:
     """Updates the metadata of the requested version without rewriting its data."""
     version = requested_version(request.query.get("versionId"))
     return await request.store.revise(

@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import AsyncIterator
 
 from node.errors import TargetFailed
-from node.model.checksums import Digest, new_digest, text_of
+from node.model.checksums import Digest, base64_digest, new_digest
 from node.model.objects import BodyResult, ObjectReader
 
 
@@ -29,7 +29,7 @@ class _HashingBody:
             digest.update(view)
 
     async def finish(self) -> BodyResult:
-        checksums = {name: text_of(digest) for name, digest in self._digests.items()}
+        checksums = {name: base64_digest(digest) for name, digest in self._digests.items()}
         return BodyResult(md5_hex=self._md5.hexdigest(), checksums=checksums)
 
 

@@ -29,7 +29,7 @@ from node.limits import (
     STRAGGLER_TIMEOUT_S,
 )
 from node.observe.metrics.quorum import QuorumMetrics
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 SPEED_SAMPLES = 64  # per node and request kind
 SLOW_FLOOR_S = 0.002  # a slow node must also be this much slower in absolute terms

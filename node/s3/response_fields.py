@@ -11,9 +11,9 @@ from urllib.parse import quote
 from iam.model import canonical_id, owner_shown
 from node.errors import CodedError
 from node.model.replication import status
-from node.model.versions import NULL, client_visible_id, is_own_id, is_source_id
+from node.model.versions import NULL, client_visible_id, is_native_id, is_source_id
 from node.protocol.record import Record
-from node.remote_s3.object_metadata import text_of
+from node.remote_s3.object_metadata import original_header_text
 from node.s3.messages import codec
 from node.s3.messages.codec import Headers, text_header
 from node.s3.messages.encryption import encryption_headers
@@ -42,7 +42,7 @@ _SPELLED = {
 def metadata_header(name: str, value: str) -> tuple[bytes, bytes]:
     """Returns a user metadata header. Non-ASCII values are RFC 2047 encoded, because many clients reject them."""
     if not value.isascii():
-        text = text_of(value)
+        text = original_header_text(value)
         if 2 * sum(c.isascii() for c in text) >= len(text):
             readable = quote(text, safe="").replace("_", "%5F").replace("%", "=")
             value = f"=?UTF-8?Q?{readable}?="
@@ -137,7 +137,7 @@ def requested_version(version_id: str | None) -> str:
     """Validates a versionId parameter and returns it, or "" for the current version. Raises InvalidArgument."""
     if version_id is None:
         return ""
-    if version_id == NULL or is_own_id(version_id) or is_source_id(version_id):
+    if version_id == NULL or is_native_id(version_id) or is_source_id(version_id):
         return version_id
     raise CodedError(
         "InvalidArgument",

@@ -22,7 +22,7 @@ class DriveError(Exception):
         return Failed(str(self.fault), self.detail)
 
 
-def of_os_error(error: OSError, doing: str, *, writing: bool) -> DriveError:
+def from_os_error(error: OSError, doing: str, *, writing: bool) -> DriveError:
     """Converts an OSError. A read error affects only one file, but a write error condemns the drive."""
     detail = f"{doing}: {error.strerror or error}"
     if error.errno in (errno.ENOSPC, errno.EDQUOT):

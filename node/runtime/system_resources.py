@@ -44,7 +44,7 @@ class SystemRng:
         return self._random.choice(items)
 
 
-def prepare_memory() -> None:
+def tune_malloc() -> None:
     """Configures malloc to reuse large buffers from a single heap. Call it at process start.
 
     By default each large buffer is mapped and unmapped, and each thread has its own heap. Zeroing those pages cost
@@ -72,7 +72,7 @@ def freeze_gc() -> None:
     gc.enable()
 
 
-class ThreadCpu:
+class CpuThreadPool:
     """A thread pool for erasure coding and hashing, with one thread per core (2 to 8)."""
 
     def __init__(self, threads: int | None = None) -> None:

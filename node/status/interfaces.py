@@ -21,7 +21,7 @@ from node.guard.guard import Guard
 from node.identity.kms.keys import VaultKeys
 from node.identity.kms.token import TokenRenewer
 from node.identity.service import Identity
-from node.object_jobs.event_delivery import Delivery
+from node.object_jobs.event_delivery import DeliveryJob
 from node.object_jobs.inventory import InventoryJob
 from node.object_jobs.lifecycle import Lifecycle
 from node.object_jobs.rebalance import Rebalancer
@@ -40,7 +40,7 @@ from node.repair.redundancy_scan import RedundancyScanner
 from node.repair.rollback_recovery import RollbackRecovery
 from node.repair.scrub import Scrubber
 from node.rpc.client import PeerClient
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 from node.runtime.shutdown import ShutdownRequest
 
 
@@ -76,7 +76,7 @@ class Engine(Protocol):
     lifecycle: Lifecycle
     inventories: InventoryJob
     rebalancer: Rebalancer
-    replication: Delivery
+    replication: DeliveryJob
 
     def lock_servers(self) -> int: ...
 
