@@ -1,4 +1,4 @@
-"""The entry point of a drive process: `python -m node.runtime.find_drive_process PATH name=value …`.
+"""The entry point of a drive process: `python -m node.runtime.drive_process PATH name=value …`.
 
 It inherits only a socket, the arena, the AckRecord's memory (`witness`) and, with workers, a handoff socket
 (`door`). A running node may start a newer release of this module, so its path and argument names must not change.

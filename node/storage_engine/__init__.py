@@ -13,5 +13,5 @@ together form one atomic batch, and a write is acknowledged only after the sync 
 - message_reader, worker_handoff, faults: socket framing and errors
 
 A PUT goes through Server.take, Store.run_catalog_op, KeyOps.commit and Store.end_batch. A large object's shard file
-is written first, through Store.start_file_op and ShardFiles. node.runtime.find_drive_process is the entry point.
+is written first, through Store.start_file_op and ShardFiles. node.runtime.drive_process is the entry point.
 """

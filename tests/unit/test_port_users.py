@@ -42,4 +42,4 @@ def test_only_listed_modules_use_the_io_ports() -> None:
             if isinstance(node, ast.ImportFrom) and node.module in PORTS:
                 assert not forbidden & {alias.name for alias in node.names}, module
             if isinstance(node, ast.Attribute) and node.attr in forbidden:
-                assert ast.unparse(node.value) != "ports", (module, node.attr)
+                assert ast.unparse(node.value) != "interfaces", (module, node.attr)
