@@ -16,9 +16,8 @@ from contextlib import suppress
 
 import msgspec
 
-from node.buckets.documents import DocumentConflict
+from node.buckets.system_documents import DocumentConflict, Documents
 from node.errors import HoldfastError, LockContended
-from node.identity.interfaces import Documents
 from node.runtime.interfaces import Clock
 
 MAX_SESSIONS = 4096

@@ -1,6 +1,6 @@
 """Timeouts, concurrency limits and retries for each peer method, drive operation, S3 operation and job.
 
-`retries` excludes the first attempt. `validate_policy_tables` checks at startup that the tables are complete and consistent.
+`retries` excludes the first attempt. `validate_policy_tables` checks the tables at startup.
 The numbers follow from the guarantees in docs/FAILURE_MODEL.md.
 """
 

@@ -175,7 +175,7 @@ class TransitClient:
             )
             return CodedError(
                 "KMS.DisabledException",
-                f"Vault no longer decrypts with version {transit_key_version(ciphertext)} of the key '{key_id}': {why}.",
+                f"Vault no longer decrypts with version {transit_key_version(ciphertext)} of key '{key_id}': {why}.",
             )
         if "authentication failed" in reason or "invalid ciphertext" in reason:
             return DataCorrupt(
