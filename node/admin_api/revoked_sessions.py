@@ -18,7 +18,7 @@ import msgspec
 
 from node.buckets.system_documents import DocumentConflict, Documents
 from node.errors import HoldfastError, LockContended
-from node.runtime.ports import Clock
+from node.runtime.interfaces import Clock
 
 MAX_SESSIONS = 4096
 CACHE_S = 2.0
