@@ -394,7 +394,9 @@ class FakeNode:
         self.number, self.epochs = 0, EpochCache()
         self.notify_bucket_change = self.notify_identity_change = None
         self.worker_revisions = lambda: (1 << 62, 1 << 62)
-        self.bootstrap: Any = SimpleNamespace(end_of_move=world.finish_relocation, is_stored=True)
+        self.bootstrap: Any = SimpleNamespace(
+            finish_relocation=world.finish_relocation, is_stored=True
+        )
         self.facts: Any = NullMetrics()
         self.guard = Guard(self.clock, self.rng, self.metrics)
         self.activity = self.guard.requests.activity

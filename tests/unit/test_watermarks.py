@@ -100,7 +100,7 @@ class Nodes:
                 incarnation=self.nodes[peer].starts,
             )
 
-        gate: Any = SimpleNamespace(local_drives=local_drives, ask=ask, look=lambda _: None)
+        gate: Any = SimpleNamespace(local_drives=local_drives, ask=ask, check_now=lambda _: None)
         members: Any = SimpleNamespace(
             alive=lambda: tuple(n.name for n in self.nodes.values() if n.on and n is not node),
             state=state,
