@@ -66,9 +66,6 @@ class ProbeSummary:
     findings: tuple[DriveProbe, ...]
     cluster: Format | None
 
-    def of_kind(self, kind: DriveStartupState) -> tuple[DriveProbe, ...]:
-        return tuple(finding for finding in self.findings if finding.kind is kind)
-
     @property
     def formed(self) -> bool:
         return self.cluster is not None and self.cluster.state is PoolState.FORMED

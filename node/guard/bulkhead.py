@@ -32,10 +32,6 @@ class Bulkhead:
     def free(self) -> int:
         return self._max_running - self.running
 
-    @property
-    def capacity(self) -> int:
-        return self._max_running + self._max_waiting
-
     def try_enter(self, weight: int = 1) -> bool:
         """Takes permits without waiting. Returns whether it succeeded."""
         if self.running + weight > self._max_running or self._queue:

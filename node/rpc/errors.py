@@ -7,7 +7,7 @@ from node.errors import HoldfastError, TargetFailed, Unavailable
 
 
 class PeerRefused(TargetFailed):
-    """A peer connection was rejected. `reason` is one of REASONS, and the message gives the remedy."""
+    """A peer connection was rejected. `reason` is one of the constants below, and the message gives the remedy."""
 
     def __init__(self, reason: str, message: str, *, current: int = 0) -> None:
         """For STALE_INCARNATION, `current` is the incarnation known to the rejecting node."""
@@ -23,18 +23,6 @@ STALE_INCARNATION = "stale_incarnation"
 UNKNOWN_NODE = "unknown_node"
 UNKNOWN_SESSION = "unknown_session"
 BAD_MESSAGE = "bad_message"
-
-REASONS = frozenset(
-    {
-        WRONG_SECRET,
-        WRONG_TARGET,
-        WRONG_PROTOCOL,
-        STALE_INCARNATION,
-        UNKNOWN_NODE,
-        UNKNOWN_SESSION,
-        BAD_MESSAGE,
-    }
-)
 
 
 _MADE_OTHERWISE = (errors.DriveFailed, errors.CodedError, errors.Deleted, errors.IsDeleteMarker)

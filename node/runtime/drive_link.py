@@ -53,10 +53,6 @@ class DriveLink:
     def running(self) -> bool:
         return self._socket is not None
 
-    @property
-    def outstanding(self) -> int:
-        return len(self._calls)
-
     def restart(self) -> None:
         """Kills the drive process, in subclasses that own it."""
 

@@ -6,8 +6,6 @@ import errno
 
 from node.protocol.drive_ops import DriveFault, Failed
 
-SICK_ERRNOS = frozenset({errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, errno.EUCLEAN})
-
 
 class DriveError(Exception):
     """A failed drive operation. If `condemns` is set, nothing more is acknowledged until the drive is rechecked."""
