@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import compileall
 import io
 import subprocess
 import sys
@@ -30,9 +31,11 @@ def unpack(folder: Path, commit: str = RELEASED) -> Path:
         pytest.skip("this is not a git clone, so it has no released commits")
     with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
         archive.extractall(folder, filter="data")
-    # The import also caches the bytecode, which each node would otherwise compile.
+    # Without cached bytecode, each node would compile these at every start.
+    for package in ("node", "iam", "locks", "erasure"):
+        compileall.compile_dir(folder / package, quiet=1)
     found = subprocess.run(
-        (sys.executable, "-P", "-c", "import node.cli, node.app.compose; print(node.__file__)"),
+        (sys.executable, "-P", "-c", "import node; print(node.__file__)"),
         cwd=folder,
         env={"PYTHONPATH": str(folder)},
         capture_output=True,
