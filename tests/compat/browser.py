@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import html
 import json
+import os
 import queue
+import signal
 import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -101,6 +103,7 @@ class Site:
                 [program, *options, f"--user-data-dir={profile}", "--remote-debugging-port=0", self.origin],
                 stdout=log,
                 stderr=log,
+                start_new_session=True,
             )  # fmt: skip
             try:
                 return self.results.get(timeout=BROWSER_S)
@@ -109,7 +112,8 @@ class Site:
                 output = log.read().decode(errors="replace")[-2000:]
                 raise AssertionError(f"the page sent no results; browser log: {output}") from None
             finally:
-                browser.terminate()
+                # Debian starts the browser from a shell script, which does not pass signals on.
+                os.killpg(browser.pid, signal.SIGTERM)
                 browser.wait(30)
 
 
