@@ -29,8 +29,7 @@ class OneNode:
         accounts = {name: server.create_account(name) for name in ("owner", "other")}
         self.account_ids = {name: account_id for name, (account_id, _) in accounts.items()}
         self.keys = {name: key for name, (_, key) in accounts.items()}
-        # Like SDKs over TLS, this client skips the SHA-256 of payloads. All others sign them.
-        self.owner: Any = self.client("owner", s3={"payload_signing_enabled": False})
+        self.owner: Any = self.client("owner")
         self.other: Any = self.client("other")
         self.anonymous: Any = client_of(server, signature_version=UNSIGNED)
 
@@ -82,7 +81,7 @@ def refused(call: Callable[..., Any], **arguments: Any) -> tuple[int, str]:
 
 @contextmanager
 def running(kind: type[InProcessCluster] = InProcessCluster) -> Iterator[OneNode]:
-    with listening(S3TestServer(cluster=kind)) as server:
+    with listening(S3TestServer(cluster=kind, drives=4)) as server:
         server.in_loop(
             server.identity.changes.create_master_key(MASTER_KEY, deadline=server.deadline())
         )

@@ -19,10 +19,15 @@ class LocalStore:
     """Forwards to the store of a one-node cluster, which starts on first use and stops with its event loop."""
 
     def __init__(
-        self, clock: Clock, identity: Identity, kind: type[InProcessCluster] = InProcessCluster
+        self,
+        clock: Clock,
+        identity: Identity,
+        kind: type[InProcessCluster] = InProcessCluster,
+        drives: int = 1,
     ) -> None:
-        self.cluster = kind(nodes=1, drives=1, clock=clock)
-        self.cluster.disk(0).delay_s = 0.0
+        self.cluster = kind(nodes=1, drives=drives, clock=clock)
+        for slot in range(drives):
+            self.cluster.disk(slot).delay_s = 0.0
         self.failure: BaseException | None = None  # raised by every operation while set
         self.break_after: int | None = None  # downloads fail after this many bytes
         self.calls: Counter[str] = Counter()

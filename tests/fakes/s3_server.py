@@ -131,6 +131,7 @@ class S3TestServer:
         self,
         settings: FakeSettings | None = None,
         cluster: type[InProcessCluster] = InProcessCluster,
+        drives: int = 1,
     ) -> None:
         self.clock, self.rng = SystemClock(), SystemRng()
         self.iam_clock = ShiftedClock()
@@ -138,7 +139,7 @@ class S3TestServer:
         self.identities = identity_cluster.IdentityCluster(nodes=1, clock=self.iam_clock)
         self.identities.store.delay_s = 0.0
         self.identity = root_identity(self.identities, self.settings.region)
-        self.store = LocalStore(self.clock, self.identity, cluster)
+        self.store = LocalStore(self.clock, self.identity, cluster, drives)
         self.metrics = FakeMetrics()
         self.health = FakeHealth()
         self.logged: list[dict[str, Any]] = []
