@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from importlib.metadata import version
 from typing import TYPE_CHECKING, Any
 
@@ -27,6 +28,7 @@ from node.status import replication as replication_status
 from node.status.notices import notices
 from node.status.reports import (
     AcceptDrive,
+    NodeReport,
     PauseRepair,
     ReadLog,
     ReadTrace,
@@ -300,15 +302,23 @@ class ClusterView:
     def alerts(self) -> models.Alerts:
         self._exchange.mark_viewed()
         online = self._exchange.online_reports()
-        alive = self._node.membership.alive()
         silent = tuple(
-            models.MissingNode(
-                node=name, reason="no status report yet" if name in alive else "offline"
-            )
+            models.MissingNode(node=name, reason=reason)
             for name in self._node.settings.node_names
-            if name not in online
+            if (reason := self._not_reporting_reason(name, online))
         )
         return alert_status.alerts(online, silent)
+
+    def _not_reporting_reason(self, name: str, reports: Mapping[str, NodeReport]) -> str:
+        """Returns why a node's current alerts are unknown, or "" if they are known."""
+        membership = self._node.membership
+        if name == self._node.settings.node:
+            return ""
+        if name not in membership.alive():
+            return "offline"
+        if membership.is_suspect(name):
+            return "not responding"
+        return "" if name in reports else "no status report yet"
 
     def config(self) -> tuple[models.ConfigValue, ...]:
         return tuple(
