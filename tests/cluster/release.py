@@ -30,7 +30,8 @@ def unpack(folder: Path, commit: str = RELEASED) -> Path:
             raise AssertionError(f"{commit} is not in this clone: {error.stderr!r}") from None
         pytest.skip("this is not a git clone, so it has no released commits")
     with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
-        archive.extractall(folder, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
+        archive.extractall(folder)
     # Without cached bytecode, each node would compile these at every start.
     for package in ("node", "iam", "locks", "erasure"):
         compileall.compile_dir(folder / package, quiet=1)

@@ -60,7 +60,8 @@ def world(
 def unpack(path: Path, folder: Path, world: DevCluster) -> None:
     """Replaces the new cluster's drives with the archived ones, and updates the ports in their node names."""
     with tarfile.open(path.with_name("drives.tar.gz")) as archive:
-        archive.extractall(folder, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
+        archive.extractall(folder)
     for node in world.numbers:
         new = world.members[node - 1].directory
         shutil.rmtree(new)
