@@ -3,23 +3,21 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Any
-from urllib.parse import quote
 
 import typer
 
 from iam.actions import text_warnings
 from node.cli import buckets, identities, migrate, nodes, pools, replication
 from node.cli.admin_requests import (
+    AdminApi,
     AsJson,
-    ConsoleOption,
-    Endpoint,
-    call_api,
-    fetch_all_pages,
+    Command,
+    add_commands,
     print_json,
+    quote_segment,
     response_rows,
 )
 from node.cli.heal import heal_app
@@ -31,16 +29,13 @@ from node.cli.terminal_output import borderless_table, plain_console
 from node.config import text_files
 from node.errors import ConfigError
 
-Commands = Mapping[str, Callable[..., None]]
+Drive = Annotated[str, typer.Argument(metavar="NODE:PATH", help="Such as node2:9002/data/disk3.")]
 
 
 def register(app: typer.Typer) -> None:
-    app.command()(status)
-    app.command()(logs)
-    app.command()(trace)
-    app.command()(support)
+    add_commands(app, {"status": status, "logs": logs, "trace": trace, "support": support})
     app.add_typer(heal_app(), name="heal")
-    groups: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
+    groups = (
         ("bucket", "List buckets, set quotas and import bucket settings.", buckets.COMMANDS),
         ("iam", "Import identities from MinIO or RustFS.", identities.COMMANDS),
         ("pool", "Add, drain and remove pools of nodes without downtime.", pools.COMMANDS),
@@ -65,16 +60,13 @@ def register(app: typer.Typer) -> None:
     )
     for name, text, commands in groups:
         group = typer.Typer(no_args_is_help=True, help=text, pretty_exceptions_enable=False)
-        for command_name, command in commands.items():
-            group.command(name=command_name)(command)
+        add_commands(group, commands)
         app.add_typer(group, name=name)
 
 
-def status(
-    as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def status(api: AdminApi, as_json: AsJson = False) -> None:
     """Show the state of nodes, drives and erasure sets. Exits with code 1 if the cluster rejects writes."""
-    answer = call_api("GET", "/cluster", endpoint=endpoint, console=console)
+    answer = api.request("GET", "/cluster")
     if as_json:
         print_json(answer)
     else:
@@ -83,20 +75,16 @@ def status(
 
 
 # ---- accounts ------------------------------------------------------------------------------------------
-def _account_list(
-    as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _account_list(api: AdminApi, as_json: AsJson = False) -> None:
     """List all accounts except the default account."""
-    answer = call_api("GET", "/accounts", endpoint=endpoint, console=console)
+    answer = api.request("GET", "/accounts")
     columns = ("display_name", "account_id", "access_keys")
     _show(answer if as_json else None, columns, response_rows(answer, "accounts"))
 
 
-def _account_add(
-    name: str, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _account_add(api: AdminApi, name: str, as_json: AsJson = False) -> None:
     """Create an account and an access key with full access to it. The secret key is shown only once."""
-    answer = call_api("POST", "/accounts", {"name": name}, endpoint=endpoint, console=console)
+    answer = api.request("POST", "/accounts", {"name": name})
     if as_json:
         print_json(answer)
         return
@@ -110,42 +98,36 @@ def _account_add(
         typer.echo(f"{title:<13} {answer.get(member)}")
 
 
-def _account_remove(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
+def _account_remove(api: AdminApi, name: str) -> None:
     """Remove an account that has no users, groups, roles or policies. Its buckets are kept."""
-    call_api("DELETE", f"/accounts/{_quote_segment(name)}", endpoint=endpoint, console=console)
+    api.request("DELETE", f"/accounts/{quote_segment(name)}")
     typer.echo(f"removed account {name}")
 
 
 # ---- users ---------------------------------------------------------------------------------------------
-def _user_list(
-    as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _user_list(api: AdminApi, as_json: AsJson = False) -> None:
     """List users with their policies and access keys."""
-    rows = fetch_all_pages("/users", "users", "name", endpoint=endpoint, console=console)
+    rows = api.list_all("users")
     columns = ("name", "enabled", "policies", "keys")
     _show({"users": rows} if as_json else None, columns, rows)
 
 
-def _user_add(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
+def _user_add(api: AdminApi, name: str) -> None:
     """Create a user. Use `holdfast key create` to add an access key."""
-    call_api("POST", "/users", {"name": name}, endpoint=endpoint, console=console)
+    api.request("POST", "/users", {"name": name})
     typer.echo(f"created user {name}")
 
 
-def _user_remove(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
+def _user_remove(api: AdminApi, name: str) -> None:
     """Remove a user and its access keys."""
-    call_api("DELETE", f"/users/{_quote_segment(name)}", endpoint=endpoint, console=console)
+    api.request("DELETE", f"/users/{quote_segment(name)}")
     typer.echo(f"removed user {name}")
 
 
 # ---- keys ----------------------------------------------------------------------------------------------
-def _key_list(
-    user: str, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _key_list(api: AdminApi, user: str, as_json: AsJson = False) -> None:
     """List a user's access keys and when each was last used (accurate to 15 minutes)."""
-    answer = call_api(
-        "GET", f"/users/{_quote_segment(user)}/keys", endpoint=endpoint, console=console
-    )
+    answer = api.request("GET", f"/users/{quote_segment(user)}/keys")
     rows = [
         {
             **row,
@@ -158,40 +140,30 @@ def _key_list(
     _show(answer if as_json else None, columns, rows)
 
 
-def _key_create(
-    user: str, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _key_create(api: AdminApi, user: str, as_json: AsJson = False) -> None:
     """Create an access key for a user. The secret key is shown only once."""
-    answer = call_api(
-        "POST", f"/users/{_quote_segment(user)}/keys", {}, endpoint=endpoint, console=console
-    )
+    answer = api.request("POST", f"/users/{quote_segment(user)}/keys", {})
     if as_json:
         print_json(answer)
         return
     typer.echo(f"access key  {answer.get('access_key')}\nsecret key  {answer.get('secret_key')}")
 
 
-def _key_remove(
-    user: str, access_key: str, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _key_remove(api: AdminApi, user: str, access_key: str) -> None:
     """Remove an access key of a user."""
-    path = f"/users/{_quote_segment(user)}/keys/{_quote_segment(access_key)}"
-    call_api("DELETE", path, endpoint=endpoint, console=console)
+    path = f"/users/{quote_segment(user)}/keys/{quote_segment(access_key)}"
+    api.request("DELETE", path)
     typer.echo(f"removed access key {access_key}")
 
 
 # ---- policies ------------------------------------------------------------------------------------------
-def _policy_list(
-    as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _policy_list(api: AdminApi, as_json: AsJson = False) -> None:
     """List policies."""
-    rows = fetch_all_pages("/policies", "policies", "name", endpoint=endpoint, console=console)
+    rows = api.list_all("policies")
     _show({"policies": rows} if as_json else None, ("name",), rows)
 
 
-def _policy_put(
-    name: str, document: Path, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _policy_put(api: AdminApi, name: str, document: Path) -> None:
     """Create or replace a policy from a JSON file, or from standard input if DOCUMENT is "-"."""
     try:
         piped = str(document) == "-"
@@ -199,102 +171,86 @@ def _policy_put(
     except (OSError, ValueError) as error:
         raise ConfigError(f"{document} is not a valid policy document: {error}") from error
     body = {"name": name, "document": content}
-    call_api("POST", "/policies", body, endpoint=endpoint, console=console)
+    api.request("POST", "/policies", body)
     typer.echo(f"saved policy {name}")
     for warning in text_warnings(json.dumps(content)):
         typer.echo(f"warning: {warning}", err=True)
 
 
-def _policy_remove(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
+def _policy_remove(api: AdminApi, name: str) -> None:
     """Remove a policy."""
-    call_api("DELETE", f"/policies/{_quote_segment(name)}", endpoint=endpoint, console=console)
+    api.request("DELETE", f"/policies/{quote_segment(name)}")
     typer.echo(f"removed policy {name}")
 
 
-def _policy_attach(
-    policy: str, user: str, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _policy_attach(api: AdminApi, policy: str, user: str) -> None:
     """Attach a policy to a user."""
-    path = f"/users/{_quote_segment(user)}/policies/{_quote_segment(policy)}"
-    call_api("PUT", path, endpoint=endpoint, console=console)
+    path = f"/users/{quote_segment(user)}/policies/{quote_segment(policy)}"
+    api.request("PUT", path)
     typer.echo(f"attached policy {policy} to {user}")
 
 
-def _policy_detach(
-    policy: str, user: str, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _policy_detach(api: AdminApi, policy: str, user: str) -> None:
     """Detach a policy from a user."""
-    path = f"/users/{_quote_segment(user)}/policies/{_quote_segment(policy)}"
-    call_api("DELETE", path, endpoint=endpoint, console=console)
+    path = f"/users/{quote_segment(user)}/policies/{quote_segment(policy)}"
+    api.request("DELETE", path)
     typer.echo(f"detached policy {policy} from {user}")
 
 
 # ---- encryption ----------------------------------------------------------------------------------------
-def _encryption_list(
-    as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _encryption_list(api: AdminApi, as_json: AsJson = False) -> None:
     """List master keys. Key material is never shown."""
-    answer = call_api("GET", "/master-keys", endpoint=endpoint, console=console)
+    answer = api.request("GET", "/master-keys")
     _show(answer if as_json else None, ("name", "versions"), response_rows(answer, "master_keys"))
 
 
-def _encryption_create(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
+def _encryption_create(api: AdminApi, name: str) -> None:
     """Create a named master key for SSE-KMS."""
-    call_api("POST", "/master-keys", {"name": name}, endpoint=endpoint, console=console)
+    api.request("POST", "/master-keys", {"name": name})
     typer.echo(f"master key {name} is available")
 
 
-def _encryption_rotate(name: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
+def _encryption_rotate(api: AdminApi, name: str) -> None:
     """Add a new version of a master key for new objects. Existing objects stay readable."""
-    answer = call_api(
-        "POST", "/master-keys/rotate", {"name": name}, endpoint=endpoint, console=console
-    )
+    answer = api.request("POST", "/master-keys/rotate", {"name": name})
     typer.echo(f"rotated master key {name}; it now has {answer['versions']} versions")
 
 
 # ---- locks, drives -----------------------------------------------------------------------------
-def _locks_list(
-    as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _locks_list(api: AdminApi, as_json: AsJson = False) -> None:
     """List held locks, oldest first."""
-    rows = fetch_all_pages("/locks", "locks", "resource", endpoint=endpoint, console=console)
+    rows = api.list_all("locks", "resource")
     rows.sort(key=lambda row: -row["age_s"])
     columns = ("resource", "holder", "age_s", "waiters")
     _show({"locks": rows} if as_json else None, columns, rows)
 
 
-def _locks_release(resource: str, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
+def _locks_release(api: AdminApi, resource: str) -> None:
     """Force the release of a lock. This cannot corrupt data, because commits do not rely on locks."""
     query = (("resource", resource),)
-    call_api("DELETE", "/locks", endpoint=endpoint, console=console, query=query)
+    api.request("DELETE", "/locks", query=query)
     typer.echo(f"released {resource}")
 
 
-def _drive_accept(
-    drive: Annotated[
-        str, typer.Argument(metavar="NODE:PATH", help="Such as node2:9002/data/disk3.")
-    ],
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
-) -> None:
-    """Accept an empty directory that is not a mount point as a drive, or accept a rolled-back drive as it is."""
+def _drive_accept(api: AdminApi, drive: Drive) -> None:
+    """Put a drive into service that the node has refused as a precaution.
+
+    A node refuses an empty directory that is not a mount point, because the disk may only be unmounted. If you accept
+    it, the node formats it and rebuilds the drive's data there.
+
+    A drive that has lost recent writes (after a restore from a snapshot, for example) stays refused while too few
+    intact drives remain to rebuild it. If you accept it, the node uses its old contents: recent writes can be lost,
+    and deleted objects can reappear.
+    """
     node, path = split_drive(drive)
-    body = {"node": node, "path": path}
-    call_api("POST", "/drives/accept", body, endpoint=endpoint, console=console)
+    api.request("POST", "/drives/accept", {"node": node, "path": path})
     typer.echo(f"{node} accepted {path}; repair will restore its missing shards")
 
 
-def _drive_rebuild(
-    drive: Annotated[
-        str, typer.Argument(metavar="NODE:PATH", help="Such as node2:9002/data/disk3.")
-    ],
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
-) -> None:
+def _drive_rebuild(api: AdminApi, drive: Drive) -> None:
     """Rebuild a drive whose catalog is damaged or missing. Its old contents are moved to retired/."""
     node, path = split_drive(drive)
-    body = {"node": node, "path": path}
-    call_api("POST", "/drives/rebuild", body, endpoint=endpoint, console=console)
+    api.request("POST", "/drives/rebuild", {"node": node, "path": path})
     typer.echo(
         f"{node} is rebuilding {path}. The old contents are in {path}/retired. Delete that "
         "directory when `holdfast heal --scan` reports that all objects are healthy, or "
@@ -310,32 +266,32 @@ def split_drive(text: str) -> tuple[str, str]:
     return node.rstrip(":").lower(), f"/{path.rstrip('/')}"
 
 
-_ACCOUNT: Commands = {"list": _account_list, "add": _account_add, "remove": _account_remove}
-_USER: Commands = {"list": _user_list, "add": _user_add, "remove": _user_remove}
-_KEY: Commands = {"list": _key_list, "create": _key_create, "remove": _key_remove}
-_POLICY: Commands = {
+_ACCOUNT: dict[str, Command] = {
+    "list": _account_list,
+    "add": _account_add,
+    "remove": _account_remove,
+}
+_USER: dict[str, Command] = {"list": _user_list, "add": _user_add, "remove": _user_remove}
+_KEY: dict[str, Command] = {"list": _key_list, "create": _key_create, "remove": _key_remove}
+_POLICY: dict[str, Command] = {
     "list": _policy_list,
     "put": _policy_put,
     "remove": _policy_remove,
     "attach": _policy_attach,
     "detach": _policy_detach,
 }
-_ENCRYPTION: Commands = {
+_ENCRYPTION: dict[str, Command] = {
     "list": _encryption_list,
     "create": _encryption_create,
     "rotate": _encryption_rotate,
     "rewrap": rewrap,
     "usage": usage,
 }
-_LOCKS: Commands = {"list": _locks_list, "release": _locks_release}
-_DRIVE: Commands = {"accept": _drive_accept, "rebuild": _drive_rebuild}
+_LOCKS: dict[str, Command] = {"list": _locks_list, "release": _locks_release}
+_DRIVE: dict[str, Command] = {"accept": _drive_accept, "rebuild": _drive_rebuild}
 
 
 # ---- formatting ----
-def _quote_segment(text: str) -> str:
-    return quote(text, safe="-_.~")
-
-
 def _show(as_json: Any, columns: tuple[str, ...], rows: list[dict[str, Any]]) -> None:
     if as_json is not None:
         print_json(as_json)

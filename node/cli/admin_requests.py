@@ -2,53 +2,82 @@
 
 from __future__ import annotations
 
+import inspect
 import json
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import wraps
 from typing import Annotated, Any
+from urllib.parse import quote
 
 import typer
 
-from node.cli.client import AdminClient, RequestFailed, load_client_config
+from node.cli.client import AdminClient, ClientConfig, RequestFailed, load_client_config
 from node.config.sources import environment
 from node.limits import ADMIN_PAGE
 
-Endpoint = Annotated[
-    str | None, typer.Option(help="S3 endpoint of a node. Default: HOLDFAST_ENDPOINT.")
-]
-ConsoleOption = Annotated[
-    str | None, typer.Option("--console", help="Console endpoint. Default: the S3 port + 1.")
-]
+Command = Callable[..., None]
+Query = tuple[tuple[str, str], ...]
 AsJson = Annotated[bool, typer.Option("--json", help="Print the response as JSON.")]
 
-_API = "/admin/v1"
+_CONNECTION_OPTIONS = {
+    "endpoint": typer.Option(None, help="S3 endpoint of a node. Default: HOLDFAST_ENDPOINT."),
+    "console": typer.Option(None, "--console", help="Console endpoint. Default: the S3 port + 1."),
+}
 
 
-def call_api(
-    method: str,
-    path: str,
-    body: object = None,
-    *,
-    endpoint: str | None,
-    console: str | None,
-    query: tuple[tuple[str, str], ...] = (),
-) -> Any:
-    """Calls the admin API and returns the decoded response. Raises RequestFailed or WrongConfig."""
-    access = load_client_config(environment(), endpoint=endpoint, console=console)
-    return AdminClient(access).request(method, _API + path, query=query, body=body)
+@dataclass(frozen=True, slots=True)
+class AdminApi:
+    """The admin API of the node that a command's --endpoint and --console options select."""
+
+    endpoint: str | None
+    console: str | None
+
+    def load_config(self) -> ClientConfig:
+        return load_client_config(environment(), endpoint=self.endpoint, console=self.console)
+
+    def request(self, method: str, path: str, body: object = None, *, query: Query = ()) -> Any:
+        """Returns the decoded response. Raises RequestFailed or InvalidConfig."""
+        client = AdminClient(self.load_config())
+        return client.request(method, f"/admin/v1{path}", query=query, body=body)
+
+    def list_all(self, collection: str, cursor_field: str = "name") -> list[dict[str, Any]]:
+        """Returns the rows of all pages of a collection such as "users"."""
+        rows: list[dict[str, Any]] = []
+        while True:
+            query = (("after", str(rows[-1][cursor_field])),) if rows else ()
+            page = response_rows(self.request("GET", f"/{collection}", query=query), collection)
+            rows += page
+            if len(page) < ADMIN_PAGE:
+                return rows
 
 
-def fetch_all_pages(
-    path: str, member: str, name: str, *, endpoint: str | None, console: str | None
-) -> list[dict[str, Any]]:
-    """Returns the rows under `member` from all pages. The field `name` of a page's last row is the cursor."""
-    rows: list[dict[str, Any]] = []
-    while True:
-        query = (("after", str(rows[-1][name])),) if rows else ()
-        page = response_rows(
-            call_api("GET", path, endpoint=endpoint, console=console, query=query), member
+def add_connection_options(command: Command) -> Command:
+    """Returns a command that takes --endpoint and --console in place of its first parameter, an `AdminApi`."""
+
+    @wraps(command)
+    def run(endpoint: str | None, console: str | None, **arguments: object) -> None:
+        command(AdminApi(endpoint, console), **arguments)
+
+    _, *parameters = inspect.signature(command, eval_str=True).parameters.values()
+    parameters += [
+        inspect.Parameter(
+            name, inspect.Parameter.KEYWORD_ONLY, default=option, annotation=str | None
         )
-        rows += page
-        if len(page) < ADMIN_PAGE:
-            return rows
+        for name, option in _CONNECTION_OPTIONS.items()
+    ]
+    run.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]  # read by Typer
+    return run
+
+
+def add_commands(app: typer.Typer, commands: dict[str, Command]) -> None:
+    """Registers commands whose first parameter is an `AdminApi`."""
+    for name, command in commands.items():
+        app.command(name)(add_connection_options(command))
+
+
+def quote_segment(text: str) -> str:
+    return quote(text, safe="")
 
 
 def response_rows(answer: Any, member: str) -> list[dict[str, Any]]:

@@ -33,7 +33,7 @@ def _options(
 
 
 local_commands.register(app)
-dev.register(app)
+app.command("dev")(dev.dev)
 admin.register(app)
-chaos.register(app)
+app.add_typer(chaos.app, name="chaos", no_args_is_help=True)
 add_examples(app)

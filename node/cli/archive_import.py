@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.admin_requests import call_api
+from node.cli.admin_requests import AdminApi, Query
 from node.errors import ConfigError
 from node.limits import ARCHIVE_BYTES, MIB
 
@@ -20,14 +20,13 @@ Partial = Annotated[
 
 
 def import_archive(
+    api: AdminApi,
     path: str,
     archive: Path,
-    query: tuple[tuple[str, str], ...] = (),
+    query: Query = (),
     *,
     dry_run: bool,
     partial: bool,
-    endpoint: str | None,
-    console: str | None,
 ) -> None:
     """Imports an archive after a dry run, so that every omission is reported before anything changes."""
     data = read_archive(archive)
@@ -35,7 +34,7 @@ def import_archive(
     def send(*, changes: bool) -> Any:
         flags = (("dry_run", not changes), ("partial", partial))
         every = (*query, *((name, str(value).lower()) for name, value in flags))
-        return call_api("POST", path, data, endpoint=endpoint, console=console, query=every)
+        return api.request("POST", path, data, query=every)
 
     found = send(changes=False)
     print_section("not carried over", found["lost"])

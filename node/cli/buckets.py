@@ -4,19 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Annotated, Any
-from urllib.parse import quote
 
 import typer
 from rich.text import Text
 
-from node.cli.admin_requests import (
-    AsJson,
-    ConsoleOption,
-    Endpoint,
-    call_api,
-    fetch_all_pages,
-    print_json,
-)
+from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_segment
 from node.cli.archive_import import DryRun, Partial, import_archive
 from node.cli.status import format_bytes
 from node.cli.terminal_output import borderless_table, plain_console
@@ -24,11 +16,9 @@ from node.config.sizes import parse_size
 from node.errors import ConfigError
 
 
-def _list(
-    as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _list(api: AdminApi, as_json: AsJson = False) -> None:
     """List all buckets with their object count, size and quota."""
-    rows = fetch_all_pages("/buckets", "buckets", "name", endpoint=endpoint, console=console)
+    rows = api.list_all("buckets")
     if as_json:
         print_json({"buckets": rows})
         return
@@ -39,6 +29,7 @@ def _list(
 
 
 def _quota(
+    api: AdminApi,
     bucket: str,
     size: Annotated[
         str,
@@ -49,23 +40,22 @@ def _quota(
     objects: Annotated[
         int, typer.Option(min=0, help="Maximum number of objects. 0 means no limit.")
     ] = 0,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Set a bucket's quota. Writes that exceed it fail with QuotaExceeded. Existing objects are kept."""
     try:
         body = {"size_bytes": parse_size(size), "objects": objects}
     except ValueError as error:
         raise ConfigError(str(error)) from error
-    path = f"/buckets/{quote(bucket, safe='')}/quota"
-    answer = call_api("PUT", path, body, endpoint=endpoint, console=console)
-    holds, size_there, _ = _usage(answer)
+    path = f"/buckets/{quote_segment(bucket)}/quota"
+    answer = api.request("PUT", path, body)
+    count, used, _ = _usage(answer)
     typer.echo(
-        f"quota of {bucket}: {_format_quota(answer) or 'unlimited'}; current usage: {holds} objects, {size_there}"
+        f"quota of {bucket}: {_format_quota(answer) or 'unlimited'}; current usage: {count} objects, {used}"
     )
 
 
 def _import(
+    api: AdminApi,
     archive: Annotated[
         Path, typer.Argument(help="Zip file written by `mc admin cluster bucket export`.")
     ],
@@ -77,19 +67,10 @@ def _import(
             "--all-locked", help="Trust an archive that marks every bucket as versioned and locked."
         ),
     ] = False,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Import buckets and their settings from a MinIO export. Missing buckets are created."""
-    import_archive(
-        "/buckets/import",
-        archive,
-        (("all_locked", "true"),) if all_locked else (),
-        dry_run=dry_run,
-        partial=partial,
-        endpoint=endpoint,
-        console=console,
-    )
+    query = (("all_locked", "true"),) if all_locked else ()
+    import_archive(api, "/buckets/import", archive, query, dry_run=dry_run, partial=partial)
 
 
 def _usage(row: dict[str, Any]) -> tuple[str, str, str]:
@@ -111,4 +92,4 @@ def _format_quota(row: dict[str, Any]) -> str:
     return ", ".join(limits)
 
 
-COMMANDS = {"list": _list, "quota": _quota, "import": _import}
+COMMANDS: dict[str, Command] = {"list": _list, "quota": _quota, "import": _import}

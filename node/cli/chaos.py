@@ -32,35 +32,31 @@ class TestEnvironment(enum.StrEnum):
     COMPOSE = "compose"
 
 
-_WORLDS: dict[TestEnvironment, type[ClusterEnvironment]] = {
+_ENVIRONMENTS: dict[TestEnvironment, type[ClusterEnvironment]] = {
     TestEnvironment.DEV: LoopbackEnvironment,
     TestEnvironment.LAB: LabEnvironment,
     TestEnvironment.COMPOSE: ComposeCluster,
 }
 
 
-def register(parent: typer.Typer) -> None:
-    parent.add_typer(app, name="chaos", no_args_is_help=True)
-
-
-@app.command(name="list")
+@app.command("list")
 def show_list() -> None:
     """List the built-in scenarios and fault types, with the environments that support each."""
     for name in scenarios.builtin_scenario_names():
         made = scenarios.read(name)
         able = [
             against.value
-            for against, world in _WORLDS.items()
+            for against, world in _ENVIRONMENTS.items()
             if not unsupported_faults(world, made.fault)
         ]
         typer.echo(f"{name:<20} {made.title} ({', '.join(able)})")
     typer.echo("\nFault types for scenario files:")
     for kind, text in FAULTS.items():
-        able = [against.value for against, world in _WORLDS.items() if kind in ACTIONS[world]]
+        able = [against.value for against, world in _ENVIRONMENTS.items() if kind in ACTIONS[world]]
         typer.echo(f"{kind:<20} {text} ({', '.join(able)})")
 
 
-@app.command()
+@app.command("validate")
 def validate(
     scenario: Annotated[
         list[str], typer.Argument(help="Scenario files, or names from `holdfast chaos list`.")
@@ -71,7 +67,7 @@ def validate(
         typer.echo(f"{name}: valid: {made.title}")
 
 
-@app.command()
+@app.command("run")
 def run(
     scenario: Annotated[
         list[str],
@@ -79,7 +75,11 @@ def run(
     ],
     against: Annotated[
         TestEnvironment,
-        typer.Option(help="dev: loopback. lab: power-off laboratory (root). compose: `make up`."),
+        typer.Option(
+            help="Test cluster to use. dev: a temporary cluster of local processes. lab: a temporary cluster on "
+            "virtual drives and networks, which supports all faults but needs root. compose: the Docker Compose "
+            "cluster that you started with `ALLOW_CHAOS=yes make up`."
+        ),
     ] = TestEnvironment.DEV,
     directory: Annotated[
         Path | None,
@@ -92,7 +92,7 @@ def run(
     """Run scenarios on a four-node test cluster. Exits with code 1 if a scenario fails."""
     if directory is not None and against is not TestEnvironment.DEV:
         raise ConfigError("--dir refers to a `holdfast dev` cluster; use it with --against dev")
-    world_type = _WORLDS[against] if directory is None else RunningDevCluster
+    world_type = _ENVIRONMENTS[against] if directory is None else RunningDevCluster
     if scenario == ["all"]:
         chosen = [
             each
@@ -116,7 +116,9 @@ def run(
         if some:
             settings = {"extra_env": {"HOLDFAST_WORKERS": "2"}} if workers else {}
             world = (
-                _WORLDS[against](**settings) if directory is None else RunningDevCluster(directory)
+                _ENVIRONMENTS[against](**settings)
+                if directory is None
+                else RunningDevCluster(directory)
             )
             results += _run_scenarios(world, some)
     save(results, out, world_type.description)

@@ -37,7 +37,7 @@ class RequestFailed(Exception):
 
 
 class NotConnected(RequestFailed):
-    """The port is closed or speaks another protocol, so the address may be a mistake."""
+    """A request that failed because the port is closed or speaks another protocol."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,7 +55,7 @@ class ClientConfig:
 def load_client_config(
     environ: Mapping[str, str], *, endpoint: str | None = None, console: str | None = None
 ) -> ClientConfig:
-    """Reads the endpoint and root credentials from the environment. Raises WrongConfig if any is missing."""
+    """Reads the endpoint and root credentials from the environment. Raises InvalidConfig if any is missing."""
     resolved = resolve({"endpoint": endpoint}, environ)
     problems: list[str] = []
     parsed = parse_values(resolved, problems)

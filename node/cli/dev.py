@@ -83,10 +83,6 @@ class LocalNode:
         return self.directory / "log"
 
 
-def register(app: typer.Typer) -> None:
-    app.command()(dev)
-
-
 def dev(
     nodes: Annotated[int, typer.Option(min=1, max=64, help="Number of nodes.")] = 4,
     drives: Annotated[int, typer.Option(min=1, max=64, help="Number of drives per node.")] = 4,
@@ -472,7 +468,7 @@ class LocalCluster:
 
     # ---- output ----
     def _print(self, text: str) -> None:
-        self._console.print(f"holdfast dev: {text}", markup=False)
+        self._console.print(f"holdfast dev: {text}")
         self._console.file.flush()
 
     def _report_exit(self, member: LocalNode) -> None:
@@ -484,7 +480,7 @@ class LocalCluster:
         lines = member.log.read_text(errors="replace").splitlines()[-_LOG_LINES:]
         self._print(f"last lines of {member.log}:")
         for line in lines:
-            self._console.print(f"  {line}", markup=False)
+            self._console.print(f"  {line}")
 
     def _print_ready(self) -> None:
         table = Table("node", "S3", "console")
@@ -492,9 +488,7 @@ class LocalCluster:
             table.add_row(member.name, member.s3, member.console)
         self._console.print(table)
         self._print(f"logs are in {self._members[0].directory.parent}/node*/log")
-        self._console.print(
-            ready_message(self._members[0].s3, self._credentials, self._members), markup=False
-        )
+        self._console.print(ready_message(self._members[0].s3, self._credentials, self._members))
         # Scripts wait for this exact line.
         print("ready", flush=True)
 

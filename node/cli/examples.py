@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import typer
 
 EXAMPLES: dict[str, tuple[str, ...]] = {
@@ -129,9 +131,7 @@ def add_examples(app: typer.Typer) -> None:
 
 def _add(app: typer.Typer, group: str) -> None:
     for command in app.registered_commands:
-        callback = command.callback
-        name = command.name or (callback.__name__ if callback is not None else "")
-        command.epilog = _epilog(f"{group} {name}".strip()) or None
+        command.epilog = _text(EXAMPLES.get(f"{group} {command.name}".strip(), ())) or None
     for info in app.registered_groups:
         if info.typer_instance is not None and info.name:
             name = str(info.name)
@@ -145,11 +145,7 @@ def _add(app: typer.Typer, group: str) -> None:
             _add(info.typer_instance, name)
 
 
-def _epilog(command: str) -> str:
-    return _text(list(EXAMPLES.get(command, ())))
-
-
-def _text(lines: list[str]) -> str:
+def _text(lines: Sequence[str]) -> str:
     """Formats each example as a paragraph, because rich joins adjacent lines."""
     if not lines:
         return ""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import time
 from typing import Annotated, Any
 
 import typer
@@ -17,11 +17,16 @@ from rich.progress import (
 )
 from rich.text import Text
 
-from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
+from node.cli.admin_requests import (
+    AdminApi,
+    AsJson,
+    add_commands,
+    add_connection_options,
+    print_json,
+)
 from node.cli.client import RequestFailed
 from node.cli.scrub import scrub
 from node.cli.terminal_output import borderless_table, plain_console
-from node.runtime.system_resources import SystemClock
 
 SCAN_POLL_INTERVAL_S = 0.5
 SCAN_STALL_TIMEOUT_S = 60.0  # the command gives up on a scan that makes no progress for this long
@@ -34,16 +39,16 @@ def heal_app() -> typer.Typer:
         pretty_exceptions_enable=False,
         invoke_without_command=True,
     )
-    app.callback()(_heal)
-    app.command("status")(_status)
-    app.command("pause")(_pause)
-    app.command("resume")(_resume)
-    app.command("census")(_scan)
-    app.command("scrub")(scrub)
+    app.callback()(add_connection_options(_heal))
+    add_commands(
+        app,
+        {"status": _status, "pause": _pause, "resume": _resume, "census": _scan, "scrub": scrub},
+    )
     return app
 
 
 def _heal(
+    api: AdminApi,
     context: typer.Context,
     scan: Annotated[
         bool, typer.Option("--scan", "--census", help="Run a redundancy scan, like `heal census`.")
@@ -51,8 +56,6 @@ def _heal(
     pause: Annotated[bool, typer.Option("--pause", help="Same as `heal pause`.")] = False,
     resume: Annotated[bool, typer.Option("--resume", help="Same as `heal resume`.")] = False,
     as_json: AsJson = False,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Runs the subcommand that a flag selects, or `status` by default."""
     if context.invoked_subcommand is not None:
@@ -60,40 +63,32 @@ def _heal(
     if scan + pause + resume > 1:
         raise typer.BadParameter("use only one of --scan, --pause and --resume")
     command = _scan if scan else _pause if pause else _resume if resume else _status
-    command(as_json=as_json, endpoint=endpoint, console=console)
+    command(api, as_json)
 
 
-def _status(
-    as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _status(api: AdminApi, as_json: AsJson = False) -> None:
     """Show the repair queue, drive rebuilds and the result of the last redundancy scan."""
-    _show(call_api("GET", "/heal", endpoint=endpoint, console=console), as_json)
+    _show(api.request("GET", "/heal"), as_json)
 
 
-def _pause(
-    as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _pause(api: AdminApi, as_json: AsJson = False) -> None:
     """Pause repair on every node. It stays paused across restarts until you resume it."""
-    _show(call_api("POST", "/heal", {"paused": True}, endpoint=endpoint, console=console), as_json)
+    _show(api.request("POST", "/heal", {"paused": True}), as_json)
 
 
-def _resume(
-    as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _resume(api: AdminApi, as_json: AsJson = False) -> None:
     """Resume repair."""
-    _show(call_api("POST", "/heal", {"paused": False}, endpoint=endpoint, console=console), as_json)
+    _show(api.request("POST", "/heal", {"paused": False}), as_json)
 
 
-def _scan(
-    as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _scan(api: AdminApi, as_json: AsJson = False) -> None:
     """Run a redundancy scan, which counts the shards of every object. Same as `heal --scan`.
 
     Exits with code 0 if all objects are healthy, and 1 otherwise. The scan runs on a node at low priority and
     continues if you interrupt this command.
     """
-    before = call_api("POST", "/heal/census", endpoint=endpoint, console=console)
-    answer = _follow(before, endpoint, console)
+    before = api.request("POST", "/heal/census")
+    answer = _follow(api, before)
     if as_json:
         print_json(answer)
     else:
@@ -101,9 +96,8 @@ def _scan(
     raise typer.Exit(0 if answer.get("whole") else EXIT_DEGRADED)
 
 
-def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -> dict[str, Any]:
+def _follow(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
     """Polls until a scan newer than `before` has finished. Shows a progress bar on a terminal."""
-    clock = SystemClock()
     stalled_since: float | None = None
     columns = (
         TextColumn("scanning"),
@@ -119,9 +113,7 @@ def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -
     with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
         task = progress.add_task("census", total=None, rate=0.0, problem="")
         while True:
-            answer: dict[str, Any] = call_api(
-                "GET", "/heal/census/progress", endpoint=endpoint, console=console
-            )
+            answer: dict[str, Any] = api.request("GET", "/heal/census/progress")
             if not answer.get("running") and answer.get("finished_s") != before.get("finished_s"):
                 return answer
             problem = str(answer.get("problem", ""))
@@ -132,13 +124,13 @@ def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -
                 rate=answer.get("rate_per_s", 0.0),
                 problem=problem,
             )
-            now = clock.monotonic()
+            now = time.monotonic()
             stalled_since = (stalled_since or now) if problem or not answer.get("running") else None
             if stalled_since is not None and now - stalled_since > SCAN_STALL_TIMEOUT_S:
                 raise RequestFailed(
                     f"the redundancy scan is not making progress: {problem or 'the node was restarted'}"
                 )
-            asyncio.run(clock.sleep(SCAN_POLL_INTERVAL_S))
+            time.sleep(SCAN_POLL_INTERVAL_S)
 
 
 # ---- output ----
@@ -152,8 +144,7 @@ def _show(repair: dict[str, Any], as_json: bool) -> None:
         terminal.print(
             f"rebuilding {rebuild['node']}{rebuild['path']}: {rebuild['keys']:,} of at most "
             f"{rebuild['expected']:,} keys, "
-            f"{rebuild['rate_per_s']:,.0f}/s{_time_left(rebuild)}{_blocked_reason(rebuild)}",
-            markup=False,
+            f"{rebuild['rate_per_s']:,.0f}/s{_time_left(rebuild)}{_blocked_reason(rebuild)}"
         )
     scan = repair.get("census")
     if scan and scan.get("whole") and (repair.get("queue") or repair.get("fills")):
@@ -193,8 +184,7 @@ def print_scan(scan: dict[str, Any], terminal: Console) -> None:
         terminal.print(
             f"redundancy scan in progress on {scan.get('node', '?')}: "
             f"{scan.get('counted', 0):,} of at most {scan.get('expected', 0):,} "
-            f"keys{_time_left(scan)}",
-            markup=False,
+            f"keys{_time_left(scan)}"
         )
     if not scan.get("finished_s"):
         return
@@ -210,7 +200,7 @@ def print_scan(scan: dict[str, Any], terminal: Console) -> None:
             if objects or not unasked:
                 shown.add_row(*place, f"{objects:,}", _health_label(shards, n, k))
     terminal.print(shown)
-    age_s = max(SystemClock().now() - scan["finished_s"], 0.0)
+    age_s = max(time.time() - scan["finished_s"], 0.0)
     words = "all objects are healthy" if scan.get("whole") else "some objects are degraded"
     if not scan.get("objects"):
         words = "there are no objects"
@@ -219,7 +209,7 @@ def print_scan(scan: dict[str, Any], terminal: Console) -> None:
         words = "incomplete, because some drives were unreachable"
     terminal.print(f"redundancy scan finished {age_s:,.0f} s ago: {words}")
     for drive in unreachable:
-        terminal.print(f"  unreachable: {drive}", markup=False)
+        terminal.print(f"  unreachable: {drive}")
 
 
 def _health_label(shards: int, n: int, k: int) -> Text:

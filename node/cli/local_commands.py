@@ -13,8 +13,10 @@ import typer
 from erasure.errors import ErasureError
 from erasure.geometry import Tolerance, tolerance
 from erasure.sites import SiteLoss, losses, pool_parity
+from node.cli.admin_requests import add_commands
 from node.cli.client import get_status
 from node.cli.declare import commands
+from node.cli.status import format_bytes
 from node.cli.terminal_output import borderless_table, plain_console
 from node.config.options import parse_listen
 from node.config.settings import InvalidConfig, build, check_pool, load
@@ -42,12 +44,12 @@ _FILES = {
 
 
 def register(app: typer.Typer) -> None:
-    app.command()(serve)
+    app.command("serve")(serve)
     app.add_typer(_config_app(), name="config")
-    app.command()(plan)
-    app.command()(version)
-    app.command()(healthcheck)
-    app.command()(export)
+    app.command("plan")(plan)
+    app.command("version")(version)
+    app.command("healthcheck")(healthcheck)
+    app.command("export")(export)
 
 
 def _config_app() -> typer.Typer:
@@ -57,8 +59,7 @@ def _config_app() -> typer.Typer:
         pretty_exceptions_enable=False,
     )
     app.callback()(show_config)
-    app.command()(commands.apply)
-    app.command()(commands.export)
+    add_commands(app, {"apply": commands.apply, "export": commands.export})
     return app
 
 
@@ -151,12 +152,12 @@ def plan(
         raise ConfigError(str(error)) from error
     raw = nodes * drives * size
     n = default.geometry.n
-    drive = _size(size)
+    drive = format_bytes(size)
     if drive.replace(" ", "") != drive_size.replace(" ", ""):
         drive = f"{drive_size} ({drive})"
     typer.echo(
         f"{_plural(nodes, 'node')} with {_plural(drives, 'drive')} of {drive}: "
-        f"{_plural(default.sets, 'erasure set')} of {_plural(n, 'drive')}, {_size(raw)} raw"
+        f"{_plural(default.sets, 'erasure set')} of {_plural(n, 'drive')}, {format_bytes(raw)} raw"
     )
     heads = ["stripe", "usable", "reads tolerate", "writes tolerate", ""]
     if places:
@@ -166,7 +167,7 @@ def plan(
         m = row.geometry.m
         shown.add_row(
             f"{row.geometry.k}+{m}",
-            f"{_size(row.usable_bytes(raw))} ({row.usable_fraction:.0%})",
+            f"{format_bytes(row.usable_bytes(raw))} ({row.usable_fraction:.0%})",
             _format_tolerance(row.read_nodes_dark, row.read_spare_drives, row.read_drives_dark),
             _format_tolerance(row.write_nodes_dark, row.write_spare_drives, row.write_drives_dark),
             *([_worst(losses(row.geometry, drives, places))] if places else []),
@@ -285,11 +286,3 @@ def _format_tolerance(nodes: int, spare: int, drives: int) -> str:
 
 def _plural(count: int, what: str) -> str:
     return f"{count} {what}" if count == 1 else f"{count} {what}s"
-
-
-def _size(count: int) -> str:
-    value, units = float(count), ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"]
-    while value >= 1024 and len(units) > 1:
-        value /= 1024
-        units.pop(0)
-    return f"{value:.4g} {units[0]}"

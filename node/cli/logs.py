@@ -2,25 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
 import enum
 import json
+import time
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Annotated, Any
 
 import typer
 
-from node.cli.admin_requests import (
-    AsJson,
-    ConsoleOption,
-    Endpoint,
-    call_api,
-    print_json,
-    response_rows,
-)
+from node.cli.admin_requests import AdminApi, AsJson, Query, print_json, response_rows
 from node.limits import FOLLOW_INTERVAL_S
-from node.runtime.system_resources import SystemClock
 
 FOLLOW_TIMEOUT_S = 3600.0
 
@@ -42,12 +34,11 @@ class LogLevel(enum.StrEnum):
 
 
 def logs(
+    api: AdminApi,
     level: Annotated[LogLevel, typer.Option(help="Lowest level to show.")] = LogLevel.DEBUG,
     node: NodeOption = "",
     follow: Follow = False,
     as_json: AsJson = False,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Show a node's recent log lines."""
 
@@ -61,18 +52,17 @@ def logs(
             typer.echo(" ".join((*head, event if event.isprintable() else _word(event), *more)))
 
     query = (("level", str(level)), ("node", node))
-    for answer in _pages("/logs", "lines", query, follow, endpoint, console):
+    for answer in _pages(api, "/logs", "lines", query, follow):
         print_json(answer) if as_json else show(answer)
 
 
 def trace(
+    api: AdminApi,
     failed: Annotated[bool, typer.Option("--failed", help="Show failed requests.")] = False,
     slow: Annotated[bool, typer.Option("--slow", help="Show slow requests.")] = False,
     node: NodeOption = "",
     follow: Follow = False,
     as_json: AsJson = False,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Show a node's recent S3 requests: end time, status, duration, operation, bucket, error, client and ID."""
 
@@ -88,27 +78,19 @@ def trace(
             )
 
     query = (("failed", str(failed)), ("slow", str(slow)), ("node", node))
-    for answer in _pages("/trace", "requests", query, follow, endpoint, console):
+    for answer in _pages(api, "/trace", "requests", query, follow):
         print_json(answer) if as_json else show(answer)
 
 
-def _pages(
-    path: str,
-    member: str,
-    query: tuple[tuple[str, str], ...],
-    follow: bool,
-    endpoint: str | None,
-    console: str | None,
-) -> Iterator[Any]:
+def _pages(api: AdminApi, path: str, member: str, query: Query, follow: bool) -> Iterator[Any]:
     """Yields the latest page and, with `follow`, each later non-empty page until FOLLOW_TIMEOUT_S has passed."""
-    clock = SystemClock()
-    until = clock.monotonic() + FOLLOW_TIMEOUT_S
-    answer = call_api("GET", path, endpoint=endpoint, console=console, query=query)
+    until = time.monotonic() + FOLLOW_TIMEOUT_S
+    answer = api.request("GET", path, query=query)
     yield answer
-    while follow and clock.monotonic() < until:
-        asyncio.run(clock.sleep(FOLLOW_INTERVAL_S))
+    while follow and time.monotonic() < until:
+        time.sleep(FOLLOW_INTERVAL_S)
         after = ("after", str(answer["next_after"]))
-        answer = call_api("GET", path, endpoint=endpoint, console=console, query=(*query, after))
+        answer = api.request("GET", path, query=(*query, after))
         if response_rows(answer, member):
             yield answer
 

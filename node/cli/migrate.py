@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
+import time
 from typing import Annotated, Any
-from urllib.parse import quote
 
 import typer
 from rich.console import Console
 from rich.markup import escape
 
-from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
+from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_segment
 from node.cli.client import RequestFailed
 from node.cli.status import format_bytes, format_duration
 from node.cli.terminal_output import borderless_table, plain_console
-from node.runtime.system_resources import SystemClock
 
 MIGRATION_POLL_S = 2.0
 MIGRATION_STALL_TIMEOUT_S = 120.0  # the command gives up on a task that is blocked for this long
@@ -35,33 +33,23 @@ AcceptLoss = Annotated[
         help="Accept that this setting is not carried over, as `plan` or `verify` names it. May be repeated.",
     ),
 ]
-_STATES = {
-    "resting": "idle",
-    "waiting": "blocked",
-    "ending": "finishing",
-}  # API value: display name
+# Display names of the admin API's migration states.
+_STATES = {"resting": "idle", "waiting": "blocked", "ending": "finishing"}
 _MAX_DETAIL_LINES = 20
 _FIRST_POLL_S = 0.1
 
 
 def _path(bucket: str, what: str = "") -> str:
-    return f"/migrations/{quote(bucket, safe='-_.~')}{what}"
+    return f"/migrations/{quote_segment(bucket)}{what}"
 
 
 # ---- planning and starting ----
-def plan(
-    source: Source,
-    buckets: Buckets = None,
-    as_json: AsJson = False,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
-) -> None:
+def plan(api: AdminApi, source: Source, buckets: Buckets = None, as_json: AsJson = False) -> None:
     """Show which settings would be migrated and which would be lost, without changing anything.
 
     Exits with code 1 if a setting would be lost.
     """
-    where: dict[str, Any] = {"endpoint": endpoint, "console": console}
-    plans = [_planned(source, name, "", where) for name in _names(source, buckets, where)]
+    plans = [_planned(api, source, name, "") for name in _names(api, source, buckets)]
     if as_json:
         print_json({"buckets": plans})
     else:
@@ -70,6 +58,7 @@ def plan(
 
 
 def start(
+    api: AdminApi,
     source: Source,
     buckets: Buckets = None,
     into: Into = "",
@@ -80,19 +69,16 @@ def start(
             "--accept", help="Accept every loss except versioning, object lock and encryption."
         ),
     ] = False,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Create the buckets in this cluster and start copying. Applications can use them immediately.
 
     Objects that have not been copied yet are read from the source. All buckets are checked first. If there is an
     error or a loss that you have not accepted, nothing is started.
     """
-    where: dict[str, Any] = {"endpoint": endpoint, "console": console}
-    names = _names(source, buckets, where)
+    names = _names(api, source, buckets)
     if into and len(names) != 1:
         raise typer.BadParameter("--into requires exactly one bucket")
-    plans = [_planned(source, name, into, where) for name in names]
+    plans = [_planned(api, source, name, into) for name in names]
     _show_plans(plans)
     accepted = _loss_names(accept_loss)
     refused = {
@@ -107,7 +93,7 @@ def start(
     for name in names:
         body = {"target": source, "bucket": name, "into": into}
         consent = {"accept": accept, "accept_losses": accepted}
-        begun = call_api("POST", "/migrations", body | consent, **where)
+        begun = api.request("POST", "/migrations", body | consent)
         typer.echo(f"{begun['bucket']}: copying from {begun['source']}")
 
 
@@ -121,19 +107,19 @@ def _losses(plan: dict[str, Any]) -> list[dict[str, Any]]:
     return plan.get("losses") or unnamed
 
 
-def _names(source: str, buckets: list[str] | None, where: dict[str, Any]) -> list[str]:
+def _names(api: AdminApi, source: str, buckets: list[str] | None) -> list[str]:
     if buckets:
         return buckets
-    found = call_api("GET", f"/migrations/sources/{quote(source, safe='')}", **where)
+    found = api.request("GET", f"/migrations/sources/{quote_segment(source)}")
     names: list[str] = found["buckets"]
     if not names:
         raise RequestFailed(f"{source} lists no buckets for its access key")
     return names
 
 
-def _planned(source: str, bucket: str, into: str, where: dict[str, Any]) -> dict[str, Any]:
+def _planned(api: AdminApi, source: str, bucket: str, into: str) -> dict[str, Any]:
     body = {"target": source, "bucket": bucket, "into": into}
-    found: dict[str, Any] = call_api("POST", "/migrations/plan", body, **where)
+    found: dict[str, Any] = api.request("POST", "/migrations/plan", body)
     return found
 
 
@@ -142,28 +128,30 @@ def _show_plans(plans: list[dict[str, Any]]) -> None:
     for one in plans:
         what = "all versions" if one["versioned"] else "objects"
         settings = f"; settings: {', '.join(one['carried'])}" if one["carried"] else ""
-        terminal.print(f"{one['source']} -> {one['bucket']}: {what}{settings}", markup=False)
+        terminal.print(f"{one['source']} -> {one['bucket']}: {what}{settings}")
         for loss in _losses(one):
             option = f" (--accept-loss {loss['name']})" if loss["name"] else ""
-            terminal.print(f"  not carried over: {loss['text']}{option}", markup=False)
+            terminal.print(f"  not carried over: {loss['text']}{option}")
 
 
 # ---- progress ----
 def status(
+    api: AdminApi,
     bucket: Annotated[
-        str, typer.Argument(help="Show only this bucket, with the reports of its tasks.")
+        str,
+        typer.Argument(
+            help="Show only this bucket, with the results of its copy, switch and verify runs."
+        ),
     ] = "",
     as_json: AsJson = False,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
-    """Show the progress of each migration, and the reason if it is blocked."""
-    if bucket:
-        answer = call_api("GET", _path(bucket), endpoint=endpoint, console=console)
-        rows = [answer]
-    else:
-        answer = call_api("GET", "/migrations", endpoint=endpoint, console=console)
-        rows = answer["migrations"]
+    """Show the progress of each bucket migration: object versions and bytes processed, rate and time left.
+
+    If a migration cannot continue, for example because the source is unreachable, the error is shown below the table.
+    A "+" after a total means that the source is still being counted.
+    """
+    answer = api.request("GET", _path(bucket) if bucket else "/migrations")
+    rows = [answer] if bucket else answer["migrations"]
     if as_json:
         print_json(answer)
         return
@@ -177,7 +165,7 @@ def status(
     terminal.print(shown)
     for row in rows:
         if row["waits"]:
-            terminal.print(f"{row['bucket']} is blocked: {row['waits']}", markup=False)
+            terminal.print(f"{row['bucket']} is blocked: {row['waits']}")
     if bucket:
         _show_reports(bucket, answer["reports"], terminal)
 
@@ -187,11 +175,9 @@ def _state(row: dict[str, Any]) -> str:
         return f"{row['task']}, {len(row['nodes'])} nodes"
     if row.get("recheck") and row["state"] == "resting":
         return "rechecked"
-    return (
-        "fully copied"
-        if row["state"] == "resting" and row["whole"]
-        else _STATES.get(row["state"], str(row["state"]))
-    )
+    if row["state"] == "resting" and row["whole"]:
+        return "fully copied"
+    return _STATES.get(row["state"], str(row["state"]))
 
 
 def _progress(row: dict[str, Any]) -> tuple[str, str, str, str]:
@@ -221,19 +207,17 @@ def _show_reports(bucket: str, reports: dict[str, Any], terminal: Console) -> No
         took = format_duration(report["finished_s"] - report["begun_s"])
         terminal.print(
             f"{task}: {report['versions']:,} versions, {format_bytes(report['size_bytes'])} in {took}"
-            + (f": {counts}" if counts else ": identical to the source"),
-            markup=False,
+            + (f": {counts}" if counts else ": identical to the source")
         )
         if task in ("verify", "content"):
-            terminal.print(f"  {_totals(report.get('totals'))}", markup=False)
+            terminal.print(f"  {_totals(report.get('totals'))}")
         named = report["named"]
         for line in named[:_MAX_DETAIL_LINES]:
-            terminal.print(f"  {line}", markup=False)
+            terminal.print(f"  {line}")
         if more := len(named[_MAX_DETAIL_LINES:]) + report.get("unnamed", 0):
             listed = f"the first {len(named):,}" if report.get("unnamed") else "all"
             terminal.print(
-                f"  and {more:,} more; `holdfast migrate status {bucket} --json` lists {listed}",
-                markup=False,
+                f"  and {more:,} more; `holdfast migrate status {bucket} --json` lists {listed}"
             )
 
 
@@ -250,29 +234,30 @@ def _totals(totals: dict[str, int] | None) -> str:
     )
 
 
-def pause(bucket: Bucket, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
+def pause(api: AdminApi, bucket: Bucket) -> None:
     """Pause copying on every node. Client requests are not affected."""
-    call_api("POST", _path(bucket, "/pause"), {"paused": True}, endpoint=endpoint, console=console)
+    api.request("POST", _path(bucket, "/pause"), {"paused": True})
     typer.echo(f"{bucket}: paused")
 
 
-def resume(bucket: Bucket, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
+def resume(api: AdminApi, bucket: Bucket) -> None:
     """Resume copying."""
-    call_api("POST", _path(bucket, "/pause"), {"paused": False}, endpoint=endpoint, console=console)
+    api.request("POST", _path(bucket, "/pause"), {"paused": False})
     typer.echo(f"{bucket}: resumed")
 
 
 # ---- tasks that the command waits for ----
-def switch(bucket: Bucket, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
+def switch(api: AdminApi, bucket: Bucket) -> None:
     """Synchronize with the source a final time, after all writes to it have stopped.
 
     Copies new versions and deletes the versions that were deleted at the source.
     """
-    report = _run_task(bucket, "switch", endpoint, console)
+    report = _run_task(api, bucket, "switch")
     raise typer.Exit(1 if report["failed"] else 0)
 
 
 def verify(
+    api: AdminApi,
     bucket: Bucket,
     content: Annotated[
         bool, typer.Option("--content", help="Also read and compare the data on both sides.")
@@ -284,58 +269,41 @@ def verify(
             metavar="NAME[/BUCKET]", help="The remote target to compare with, after `finish`."
         ),
     ] = "",
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Compare the settings and every version on both sides. Exit code 1 if there is a difference."""
     target, _, name = source.partition("/")
     options = {"accept_losses": _loss_names(accept_loss), "target": target, "source_bucket": name}
-    report = _run_task(bucket, "content" if content else "verify", endpoint, console, options)
+    report = _run_task(api, bucket, "content" if content else "verify", options)
     raise typer.Exit(1 if report["different"] or report["failed"] else 0)
 
 
 def repair(
+    api: AdminApi,
     bucket: Bucket,
     prefix: Annotated[str, typer.Option(help="Repair only the keys with this prefix.")] = "",
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Copy the versions that `verify` found missing, and correct the copies that differ from the source.
 
     After `finish`, this also restores versions that clients have deleted in this cluster.
     """
-    report = _run_task(bucket, "repair", endpoint, console, {"prefix": prefix})
+    report = _run_task(api, bucket, "repair", {"prefix": prefix})
     raise typer.Exit(1 if report["failed"] else 0)
 
 
-def back(
-    bucket: Bucket,
-    accept_loss: AcceptLoss = None,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
-) -> None:
-    """Copy the changes made in this cluster back to the source and pause the migration, so that applications can
-    return.
+def back(api: AdminApi, bucket: Bucket, accept_loss: AcceptLoss = None) -> None:
+    """Roll back: copy the changes made in this cluster to the source, and pause the migration.
 
-    Exits with code 1 if a change could not be applied.
+    Applications can then use the source again. Exits with code 1 if a change could not be applied.
     """
-    report = _run_task(
-        bucket, "back", endpoint, console, {"accept_losses": _loss_names(accept_loss)}
-    )
+    report = _run_task(api, bucket, "back", {"accept_losses": _loss_names(accept_loss)})
     raise typer.Exit(1 if report["failed"] else 0)
 
 
 def _run_task(
-    bucket: str,
-    task: str,
-    endpoint: str | None,
-    console: str | None,
-    options: dict[str, Any] | None = None,
+    api: AdminApi, bucket: str, task: str, options: dict[str, Any] | None = None
 ) -> dict[str, Any]:
     """Requests the task and waits for its report. The task continues if this command is interrupted."""
-    row = call_api(
-        "POST", _path(bucket, f"/tasks/{task}"), options, endpoint=endpoint, console=console
-    )
+    row = api.request("POST", _path(bucket, f"/tasks/{task}"), options)
     before = row["reports"].get(task) if task in row.get("wanted", ()) else None
 
     def is_pending() -> bool:
@@ -343,21 +311,21 @@ def _run_task(
         is_running = row["task"] == task and row["state"] in ("working", "waiting")
         return task in row.get("wanted", ()) or is_running or row["reports"].get(task) == before
 
-    terminal, clock = Console(stderr=True), SystemClock()
-    progressed_at, pause_s = clock.monotonic(), _FIRST_POLL_S
+    terminal = Console(stderr=True)
+    progressed_at, pause_s = time.monotonic(), _FIRST_POLL_S
     with terminal.status("", spinner="line") as line:
         while is_pending():
             line.update(escape(f"{row['task']}: {', '.join(_progress(row))} {row['waits']}"))
-            asyncio.run(clock.sleep(pause_s))
+            time.sleep(pause_s)
             pause_s = min(pause_s * 1.5, MIGRATION_POLL_S)
-            row = call_api("GET", _path(bucket), endpoint=endpoint, console=console)
+            row = api.request("GET", _path(bucket))
             if row["state"] == "paused" and is_pending():
                 raise RequestFailed(
                     f"{bucket} was paused; run `holdfast migrate resume` to continue"
                 )
             if not row["waits"]:
-                progressed_at = clock.monotonic()
-            elif clock.monotonic() - progressed_at > MIGRATION_STALL_TIMEOUT_S:
+                progressed_at = time.monotonic()
+            elif time.monotonic() - progressed_at > MIGRATION_STALL_TIMEOUT_S:
                 raise RequestFailed(
                     f"{bucket} is blocked: {row['waits']}. The task resumes automatically when this is resolved"
                 )
@@ -368,19 +336,26 @@ def _run_task(
 
 # ---- finishing ----
 def finish(
+    api: AdminApi,
     bucket: Bucket,
     force: Annotated[
         bool, typer.Option("--force", help="Finish even if verification has not passed.")
     ] = False,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """End the migration and stop reading from the source. This cannot be undone."""
-    call_api("POST", _path(bucket, "/finish"), {"force": force}, endpoint=endpoint, console=console)
+    api.request("POST", _path(bucket, "/finish"), {"force": force})
     typer.echo(f"{bucket}: finishing; the migration's state is removed in the background")
 
 
-COMMANDS = {
-    each.__name__: each
-    for each in (plan, start, status, pause, resume, switch, verify, repair, back, finish)
+COMMANDS: dict[str, Command] = {
+    "plan": plan,
+    "start": start,
+    "status": status,
+    "pause": pause,
+    "resume": resume,
+    "switch": switch,
+    "verify": verify,
+    "repair": repair,
+    "back": back,
+    "finish": finish,
 }

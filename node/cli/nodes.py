@@ -6,13 +6,13 @@ therefore needs no cleanup, and concurrent commands are safe.
 
 from __future__ import annotations
 
-import asyncio
+import time
 from collections.abc import Callable
 from typing import Annotated, Any
 
 import typer
 
-from node.cli.admin_requests import ConsoleOption, Endpoint, call_api
+from node.cli.admin_requests import AdminApi, Command
 from node.cli.client import RequestFailed
 from node.errors import ConfigError
 from node.limits import (
@@ -21,7 +21,6 @@ from node.limits import (
     REPAIR_RUN_S,
     REPAIR_STATUS_DELAY_S,
 )
-from node.runtime.system_resources import SystemClock
 
 NODE_STOP_TIMEOUT_S = 15.0
 
@@ -34,58 +33,53 @@ Force = Annotated[
 
 
 def _restart(
+    api: AdminApi,
     names: Annotated[
         list[str] | None,
         typer.Argument(metavar="[NAME]...", help="Node names, as shown by `holdfast status`."),
     ] = None,
     every: Annotated[bool, typer.Option("--all", help="Restart every node.")] = False,
     force: Force = False,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Restart nodes one at a time. Each waits until the previous node accepts writes and repair has caught up."""
     if bool(names) is every:
         raise ConfigError("name the nodes to restart, or use --all")
-    rolling = NodeController(endpoint, console, force=force)
+    rolling = NodeController(api, force=force)
     rolling.restart(names or rolling.every_node())
 
 
 def _stop(
+    api: AdminApi,
     name: Annotated[str, typer.Argument(help="Node name, as shown by `holdfast status`.")],
     force: Force = False,
     wait: Annotated[
         bool, typer.Option("--wait", help="Wait until it is safe to stop the node.")
     ] = False,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Stop a node after its requests have finished. Its service manager may start it again."""
-    NodeController(endpoint, console, force=force).stop(name, wait=wait)
+    NodeController(api, force=force).stop(name, wait=wait)
 
 
 def _replace(
+    api: AdminApi,
     old: Annotated[str, typer.Argument(metavar="OLD", help="The failed node, as host:port.")],
     new: Annotated[str, typer.Argument(metavar="NEW", help="The replacement node, as host:port.")],
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Replace a failed node with a new one, and rebuild its drives."""
-    call_api("POST", "/nodes/replace", {"old": old, "new": new}, endpoint=endpoint, console=console)
+    api.request("POST", "/nodes/replace", {"old": old, "new": new})
     typer.echo(f"{new} has replaced {old}. Its drives are being rebuilt; see `holdfast status`")
 
 
 class NodeController:
     """Stops and restarts nodes safely, through the admin API of one node."""
 
-    def __init__(self, endpoint: str | None, console: str | None, *, force: bool) -> None:
-        self._endpoint = endpoint
-        self._console = console
+    def __init__(self, api: AdminApi, *, force: bool) -> None:
+        self._api = api
         self._force = force
-        self._clock = SystemClock()
 
     def every_node(self) -> list[str]:
         """Returns all node names. The contacted node comes last, because it reports on the others."""
-        cluster = self._request("GET", "/cluster")
+        cluster = self._api.request("GET", "/cluster")
         return sorted((node["name"] for node in cluster["nodes"]), key=cluster["node"].__eq__)
 
     def restart(self, names: list[str]) -> None:
@@ -111,17 +105,14 @@ class NodeController:
             self._until_repaired()
         before = self._request_action("stop", name, wait=wait)
 
-        def running() -> str:
+        def blocker() -> str:
             try:
-                return (
-                    "node is finishing its requests"
-                    if self._readiness(name)["incarnation"] == before
-                    else ""
-                )
+                is_running = self._readiness(name)["incarnation"] == before
             except RequestFailed:
                 return ""
+            return "node is finishing its requests" if is_running else ""
 
-        self._until(running, NODE_STOP_TIMEOUT_S, f"{name} is still running")
+        self._until(blocker, NODE_STOP_TIMEOUT_S, f"{name} is still running")
         typer.echo(f"{name}: stopped")
 
     # ---- steps -------------------------------------------------------------------------------------
@@ -129,25 +120,25 @@ class NodeController:
         """Requests a stop or restart and returns the current incarnation. With `wait`, retries while that is unsafe."""
         incarnation = 0
 
-        def refused() -> str:
+        def blocker() -> str:
             nonlocal incarnation
             body = {"node": name, "force": self._force}
             try:
-                incarnation = self._request("POST", f"/nodes/{action}", body)["incarnation"]
+                incarnation = self._api.request("POST", f"/nodes/{action}", body)["incarnation"]
             except RequestFailed as error:
                 if error.status != 409 or not wait:
                     raise
                 return str(error)
             return ""
 
-        self._until(refused, NODE_RESTART_TIMEOUT_S, f"{name} cannot be stopped safely")
+        self._until(blocker, NODE_RESTART_TIMEOUT_S, f"{name} cannot be stopped safely")
         typer.echo(f"{name}: {action} requested")
         return incarnation
 
     def _until_back(self, name: str, before: int) -> None:
-        began = self._clock.monotonic()
+        began = time.monotonic()
 
-        def missing() -> str:
+        def blocker() -> str:
             try:
                 now = self._readiness(name)
             except RequestFailed:
@@ -156,8 +147,8 @@ class NodeController:
                 return "node is finishing its requests"
             return "; ".join(now["hindrances"])
 
-        self._until(missing, NODE_RESTART_TIMEOUT_S, f"{name} does not accept writes")
-        typer.echo(f"{name}: accepts writes again after {self._clock.monotonic() - began:.1f} s")
+        self._until(blocker, NODE_RESTART_TIMEOUT_S, f"{name} does not accept writes")
+        typer.echo(f"{name}: accepts writes again after {time.monotonic() - began:.1f} s")
 
     def _until_repaired(self) -> None:
         """Waits until repair has restored the shards that the previous node missed while it was offline.
@@ -167,41 +158,33 @@ class NodeController:
         """
         if self._force:
             return
-        back = self._clock.monotonic()
+        back = time.monotonic()
 
-        def missing() -> str:
-            since_s = self._clock.monotonic() - back
+        def blocker() -> str:
+            since_s = time.monotonic() - back
             if since_s < REPAIR_STATUS_DELAY_S:
                 return "collecting repair status from the drives"
-            repair = self._request("GET", "/heal")
+            repair = self._api.request("GET", "/heal")
             if not repair["queue"] or repair["oldest_s"] + REPAIR_RUN_S < since_s:
                 return ""
             return "repair is paused" if repair["paused"] else "repair is restoring missed writes"
 
-        self._until(missing, NODE_RESTART_TIMEOUT_S, "objects are still degraded")
+        self._until(blocker, NODE_RESTART_TIMEOUT_S, "objects are still degraded")
 
-    def _until(self, missing: Callable[[], str], timeout_s: float, failure: str) -> None:
-        """Polls `missing` until it returns "", and prints each new reason. Raises RequestFailed on timeout."""
-        end = self._clock.monotonic() + timeout_s
+    def _until(self, blocker: Callable[[], str], timeout_s: float, failure: str) -> None:
+        """Polls `blocker` until it returns "", and prints each new reason. Raises RequestFailed on timeout."""
+        end = time.monotonic() + timeout_s
         last_reason = ""
-        while reason := missing():
-            if self._clock.monotonic() >= end:
+        while reason := blocker():
+            if time.monotonic() >= end:
                 raise RequestFailed(f"{failure} after {timeout_s:.0f} s: {reason}")
             if reason != last_reason:
                 typer.echo(f"  waiting: {reason}")
             last_reason = reason
-            asyncio.run(self._clock.sleep(NODE_POLL_INTERVAL_S))
+            time.sleep(NODE_POLL_INTERVAL_S)
 
-    # ---- requests ----
     def _readiness(self, name: str) -> Any:
-        return self._request("GET", "/nodes/standing", query=(("node", name),))
-
-    def _request(
-        self, method: str, path: str, body: object = None, query: tuple[tuple[str, str], ...] = ()
-    ) -> Any:
-        return call_api(
-            method, path, body, endpoint=self._endpoint, console=self._console, query=query
-        )
+        return self._api.request("GET", "/nodes/standing", query=(("node", name),))
 
 
-COMMANDS = {"restart": _restart, "stop": _stop, "replace": _replace}
+COMMANDS: dict[str, Command] = {"restart": _restart, "stop": _stop, "replace": _replace}

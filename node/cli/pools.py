@@ -10,7 +10,7 @@ from rich.console import Console
 from erasure.errors import ErasureError
 from erasure.sites import pool_parity
 from erasure.survival import survival
-from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
+from node.cli.admin_requests import AdminApi, AsJson, Command, print_json
 from node.cli.status import format_bytes, format_duration
 from node.cli.terminal_output import borderless_table, plain_console
 
@@ -22,11 +22,9 @@ _STEPS = {
 }
 
 
-def _list(
-    as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def _list(api: AdminApi, as_json: AsJson = False) -> None:
     """List pools with their free space, share of objects and rebalancing progress."""
-    answer = call_api("GET", "/pools", endpoint=endpoint, console=console)
+    answer = api.request("GET", "/pools")
     if as_json:
         print_json(answer)
     else:
@@ -34,6 +32,7 @@ def _list(
 
 
 def _add(
+    api: AdminApi,
     parity: Annotated[
         int | None,
         typer.Option(help="Parity shards per stripe. The default depends on the pool's topology."),
@@ -44,13 +43,11 @@ def _add(
             "--weaker", help="Add the pool even if it lowers the cluster's fault tolerance."
         ),
     ] = False,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Activate the pool that you appended to HOLDFAST_VOLUMES. Objects move to it in the background."""
-    before = call_api("GET", "/pools", endpoint=endpoint, console=console)
+    before = api.request("GET", "/pools")
     _check_tolerance(before.get("pools", []), parity, weaker=weaker)
-    answer = call_api("POST", "/pools", {"parity": parity}, endpoint=endpoint, console=console)
+    answer = api.request("POST", "/pools", {"parity": parity})
     print_pools(answer, plain_console())
 
 
@@ -82,6 +79,7 @@ def _topology(pool: dict[str, Any], parity: int | None = None) -> tuple[int, int
 
 
 def _drain(
+    api: AdminApi,
     number: Number,
     force: Annotated[
         bool,
@@ -89,18 +87,16 @@ def _drain(
             "--force", help="Drain even if the other pools appear to have too little free space."
         ),
     ] = False,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Move all objects of a pool to the others, so that it can be removed."""
     body = {"force": force}
-    answer = call_api("POST", f"/pools/{number}/drain", body, endpoint=endpoint, console=console)
+    answer = api.request("POST", f"/pools/{number}/drain", body)
     print_pools(answer, plain_console())
 
 
-def _remove(number: Number, endpoint: Endpoint = None, console: ConsoleOption = None) -> None:
+def _remove(api: AdminApi, number: Number) -> None:
     """Remove a drained pool from the cluster. Its nodes can then be shut down permanently."""
-    call_api("DELETE", f"/pools/{number}", endpoint=endpoint, console=console)
+    api.request("DELETE", f"/pools/{number}")
     typer.echo(f"removed pool {number}; stop its nodes and remove them from HOLDFAST_VOLUMES")
 
 
@@ -121,15 +117,13 @@ def print_pools(answer: dict[str, Any], console: Console) -> None:
         )
     console.print(shown)
     if any(pool.get("state") == "listed" for pool in answer.get("pools", [])):
-        console.print(
-            "a listed pool is not in use yet; run `holdfast pool add` to add it", markup=False
-        )
+        console.print("a listed pool is not in use yet; run `holdfast pool add` to add it")
     if answer.get("change"):
         console.print(
             f"{_STEPS.get(answer['change'], answer['change'])}{_progress(answer.get('move'))}"
         )
     for reason in answer.get("awaited", []):
-        console.print(f"  waiting: {reason}", markup=False)
+        console.print(f"  waiting: {reason}")
 
 
 def _progress(move: dict[str, Any] | None) -> str:
@@ -148,4 +142,4 @@ def _progress(move: dict[str, Any] | None) -> str:
     )
 
 
-COMMANDS = {"list": _list, "add": _add, "drain": _drain, "remove": _remove}
+COMMANDS: dict[str, Command] = {"list": _list, "add": _add, "drain": _drain, "remove": _remove}

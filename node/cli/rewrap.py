@@ -10,7 +10,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
+from node.cli.admin_requests import AdminApi, AsJson, print_json
 from node.cli.client import RequestFailed
 
 KeyId = Annotated[str, typer.Argument(metavar="vault/NAME", help="The master key.")]
@@ -32,25 +32,21 @@ class _ScanTotals:
         return not self.failed and self.in_use.keys() <= {self.newest_version}
 
 
-def usage(
-    name: KeyId, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def usage(api: AdminApi, name: KeyId, as_json: AsJson = False) -> None:
     """Count the object versions and open uploads that need each version of a Vault key."""
-    found = _run_pass("usage", name, endpoint, console)
+    found = _run_pass(api, "usage", name)
     _print(name, found, as_json)
     if found.failed:
         raise typer.Exit(1)
 
 
-def rewrap(
-    name: KeyId, as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def rewrap(api: AdminApi, name: KeyId, as_json: AsJson = False) -> None:
     """Rewrap all objects and open uploads with the newest version of a Vault key. It is safe to repeat."""
     rewrapped = 0
     for _ in range(_ROUNDS):
-        done = _run_pass("rewrap", name, endpoint, console)
+        done = _run_pass(api, "rewrap", name)
         rewrapped += done.rewrapped
-        found = _run_pass("usage", name, endpoint, console)
+        found = _run_pass(api, "usage", name)
         if found.is_current or done.failed:
             break
     found.rewrapped, found.failed = rewrapped, max(done.failed, found.failed)
@@ -62,11 +58,11 @@ def rewrap(
         raise typer.Exit(1)
 
 
-def _run_pass(route: str, name: str, endpoint: str | None, console: str | None) -> _ScanTotals:
+def _run_pass(api: AdminApi, route: str, name: str) -> _ScanTotals:
     """Prints each failure as it arrives, because there may be too many to keep."""
     total, after = _ScanTotals(), None
     while True:
-        step = _step(route, {"name": name, "after": after}, endpoint, console)
+        step = _step(api, route, {"name": name, "after": after})
         total.newest_version, total.older_nodes = step["newest_version"], step["older_nodes"]
         total.in_use.update({int(version): count for version, count in step["in_use"].items()})
         total.rewrapped += step["rewrapped"]
@@ -79,14 +75,12 @@ def _run_pass(route: str, name: str, endpoint: str | None, console: str | None) 
             return total
 
 
-def _step(route: str, body: object, endpoint: str | None, console: str | None) -> Any:
+def _step(api: AdminApi, route: str, body: object) -> Any:
     """Retries a 503, so that a brief fault does not send a long pass back to its start."""
     pauses = iter(_RETRY_PAUSES_S)
     while True:
         try:
-            return call_api(
-                "POST", f"/master-keys/{route}", body, endpoint=endpoint, console=console
-            )
+            return api.request("POST", f"/master-keys/{route}", body)
         except RequestFailed as error:
             pause_s = next(pauses, None)
             if error.status != HTTPStatus.SERVICE_UNAVAILABLE or pause_s is None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import time
 from typing import Any
 
 import typer
@@ -10,29 +10,24 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskID, TextColumn, TimeElapsedColumn
 from rich.text import Text
 
-from node.cli.admin_requests import AsJson, ConsoleOption, Endpoint, call_api, print_json
+from node.cli.admin_requests import AdminApi, AsJson, print_json
 from node.cli.client import RequestFailed
 from node.cli.status import format_bytes
 from node.cli.terminal_output import borderless_table, plain_console
-from node.runtime.system_resources import SystemClock
 
 SCRUB_POLL_INTERVAL_S = 1.0
-SCRUB_STALL_TIMEOUT_S = (
-    120.0  # the command gives up on a scrub that makes no progress for this long
-)
+SCRUB_STALL_TIMEOUT_S = 120.0  # the command gives up after this long without progress
 EXIT_FAULTS = 1
 
 
-def scrub(
-    as_json: AsJson = False, endpoint: Endpoint = None, console: ConsoleOption = None
-) -> None:
+def scrub(api: AdminApi, as_json: AsJson = False) -> None:
     """Verify the checksums of all data on every drive now, and repair any corruption.
 
     Exits with code 1 if errors were found. The scrub continues if you interrupt this command; see `holdfast
     status`.
     """
-    before = call_api("POST", "/heal/scrub", endpoint=endpoint, console=console)
-    answer = _follow(before, endpoint, console)
+    before = api.request("POST", "/heal/scrub")
+    answer = _follow(api, before)
     faults = sum(drive.get("faults", 0) for drive in answer["drives"])
     if as_json:
         print_json(answer)
@@ -41,19 +36,16 @@ def scrub(
     raise typer.Exit(EXIT_FAULTS if faults else 0)
 
 
-def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -> dict[str, Any]:
+def _follow(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
     """Polls until each drive has finished a scrub newer than `before`. Shows progress bars on a terminal."""
-    clock = SystemClock()
     ended = {drive["drive"]: drive.get("finished_s") for drive in before["drives"]}
-    moved_at, seen = clock.monotonic(), 0
+    moved_at, seen = time.monotonic(), 0
     columns = (TextColumn("{task.description}"), BarColumn(), TextColumn("{task.fields[read]}"))
     shown = Console(stderr=True)
     with Progress(*columns, TimeElapsedColumn(), console=shown, transient=True) as progress:
         tasks: dict[str, TaskID] = {}
         while True:
-            answer: dict[str, Any] = call_api(
-                "GET", "/heal/scrub", endpoint=endpoint, console=console
-            )
+            answer: dict[str, Any] = api.request("GET", "/heal/scrub")
             for drive in answer["drives"]:
                 name, keys = drive["drive"], drive.get("keys", 0)
                 if name not in tasks:
@@ -73,12 +65,12 @@ def _follow(before: dict[str, Any], endpoint: str | None, console: str | None) -
                 drive.get("size_bytes", 0) + drive.get("keys", 0) for drive in answer["drives"]
             )
             if done != seen:
-                moved_at, seen = clock.monotonic(), done
-            if clock.monotonic() - moved_at > SCRUB_STALL_TIMEOUT_S:
+                moved_at, seen = time.monotonic(), done
+            if time.monotonic() - moved_at > SCRUB_STALL_TIMEOUT_S:
                 raise RequestFailed(
                     f"the scrub is not making progress on {', '.join(left)}; see `holdfast status`"
                 )
-            asyncio.run(clock.sleep(SCRUB_POLL_INTERVAL_S))
+            time.sleep(SCRUB_POLL_INTERVAL_S)
 
 
 def _show(answer: dict[str, Any], faults: int) -> None:
@@ -100,4 +92,4 @@ def _show(answer: dict[str, Any], faults: int) -> None:
     else:
         terminal.print("no errors found")
     for drive in unread:
-        terminal.print(f"  skipped because it is offline: {drive}", markup=False)
+        terminal.print(f"  skipped because it is offline: {drive}")

@@ -38,18 +38,12 @@ def _print_lifecycle(lifecycle: dict[str, Any], console: Console) -> None:
     bucket, problem = lifecycle.get("bucket"), lifecycle.get("problem")
     if not (bucket or problem or lifecycle.get("finished_s")):
         return
-    console.print(
-        f"lifecycle: {lifecycle.get('expired', 0)} expired, {lifecycle.get('protected', 0)} protected"
-        + (
-            f", {cold:,} objects in cold storage"
-            if (cold := lifecycle.get("cold_objects", 0))
-            else ""
-        )
-        + (f" ({format_bytes(lifecycle.get('cold_bytes', 0))})" if cold else "")
-        + (f", scanning {bucket}" if bucket else "")
-        + (f", blocked: {problem}" if problem else ""),
-        markup=False,
-    )
+    line = f"lifecycle: {lifecycle.get('expired', 0)} expired, {lifecycle.get('protected', 0)} protected"
+    if cold := lifecycle.get("cold_objects", 0):
+        size = format_bytes(lifecycle.get("cold_bytes", 0))
+        line += f", {cold:,} objects in cold storage ({size})"
+    line += f", scanning {bucket}" if bucket else ""
+    console.print(line + (f", blocked: {problem}" if problem else ""))
 
 
 def _print_head(answer: dict[str, Any], console: Console) -> None:
@@ -63,11 +57,10 @@ def _print_head(answer: dict[str, Any], console: Console) -> None:
     )
     console.print(
         f"cluster {answer.get('cluster_id', '?')} as seen by {answer.get('node', '?')}: {state}"
-        f" (parity {answer.get('parity', '?')}, durability {answer.get('durability', '?')})",
-        markup=False,
+        f" (parity {answer.get('parity', '?')}, durability {answer.get('durability', '?')})"
     )
     for notice in answer.get("notices", []):
-        console.print(f"  ! {notice}", markup=False)
+        console.print(f"  ! {notice}")
 
 
 def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
@@ -113,7 +106,7 @@ def _print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
                 console.print(_remedy(name))
             elif drive.get("problem"):
                 named = re.sub(r"(`holdfast drive \w+)`", rf"\1 {name}`", str(drive["problem"]))
-                console.print(f"  ! {name}: {named}", markup=False)
+                console.print(f"  ! {name}: {named}")
 
 
 def _remedy(drive: str) -> str:
@@ -135,7 +128,7 @@ def _scrub(drive: dict[str, Any]) -> str:
 
 def _print_sets(sets: list[dict[str, Any]], console: Console) -> None:
     shown = borderless_table(
-        "set", "online", "stripe", "read tolerance", "write tolerance", "write redundancy"
+        "set", "online", "stripe", "read tolerance", "write tolerance", "spare shards"
     )
     for row in sets:
         k, n = row.get("k", 0), row.get("n", 0)
@@ -178,7 +171,7 @@ def format_bytes(count: int | None) -> str:
     if count is None:
         return ""
     value, unit = float(count), "B"
-    for larger in ("KiB", "MiB", "GiB", "TiB", "PiB"):
+    for larger in ("KiB", "MiB", "GiB", "TiB", "PiB", "EiB"):
         if value < 1024:
             break
         value, unit = value / 1024, larger

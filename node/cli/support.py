@@ -6,14 +6,13 @@ import io
 import json
 import os
 import tarfile
-from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
-from node.cli.admin_requests import ConsoleOption, Endpoint, call_api, fetch_all_pages
+from node.cli.admin_requests import AdminApi, Query
 from node.cli.client import RequestFailed
 from node.errors import ConfigError
 from node.runtime.system_resources import SystemClock
@@ -27,11 +26,10 @@ _CLUSTER_REPORTS = {
 
 
 def support(
+    api: AdminApi,
     file: Annotated[
         Path | None, typer.Argument(help="Output file. Default: holdfast-support-TIME.tar.gz.")
     ] = None,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Write a support bundle with the settings, health, metrics, logs, requests and drives of every node.
 
@@ -45,9 +43,9 @@ def support(
     files: dict[str, str] = {}
     problems: dict[str, str] = {}
 
-    def get(what: str, path: str, query: tuple[tuple[str, str], ...] = ()) -> Any:
+    def get(what: str, path: str, query: Query = ()) -> Any:
         try:
-            return call_api("GET", path, endpoint=endpoint, console=console, query=query)
+            return api.request("GET", path, query=query)
         except RequestFailed as error:
             problems[what] = str(error)
             return None
@@ -58,7 +56,7 @@ def support(
         elif each == "cluster.json":  # the other requests would fail too
             raise RequestFailed(problems[each])
     try:
-        locks = fetch_all_pages("/locks", "locks", "resource", endpoint=endpoint, console=console)
+        locks = api.list_all("locks", "resource")
         files["locks.json"] = json.dumps({"locks": locks}, indent=2)
     except RequestFailed as error:
         problems["locks.json"] = str(error)
@@ -77,10 +75,9 @@ def support(
 
 def _write(path: Path, files: dict[str, str], now_s: float) -> None:
     """Writes the archive with owner-only permissions, because it may contain customer names."""
-    opener: Callable[[str, int], int] = lambda name, flags: os.open(name, flags, 0o600)  # noqa: E731
     try:
         with (
-            open(path, "wb", opener=opener) as out,
+            open(path, "wb", opener=lambda name, flags: os.open(name, flags, 0o600)) as out,
             tarfile.open(fileobj=out, mode="w:gz") as archive,
         ):
             for name, text in files.items():

@@ -24,6 +24,7 @@ from typer.testing import CliRunner
 
 from node.admin_api import models
 from node.cli.admin import split_drive
+from node.cli.admin_requests import AdminApi
 from node.cli.app import app
 from node.cli.client import RequestFailed, default_console_endpoint, load_client_config
 from node.cli.examples import EXAMPLES
@@ -425,7 +426,7 @@ class Cluster:
             ("NODE_RESTART_TIMEOUT_S", 0.2),
         ):
             monkeypatch.setattr(f"node.cli.nodes.{name}", value)
-        monkeypatch.setattr("node.cli.nodes.call_api", self.ask)
+        monkeypatch.setattr(AdminApi, "request", self.ask)
 
     def ask(
         self, _method: str, path: str, body: Any = None, *, query: Any = (), **_: object
@@ -525,7 +526,7 @@ def test_list_fetches_every_page(node: str, monkeypatch: pytest.MonkeyPatch) -> 
         asked.append(query)
         return next(given)
 
-    monkeypatch.setattr("node.cli.admin_requests.call_api", ask)
+    monkeypatch.setattr(AdminApi, "request", staticmethod(ask))
     shown = run("locks", "list", "--console", node, **ROOT)
     assert asked == [(), (("after", "b/2"),)]
     assert [line.split()[0] for line in shown.output.splitlines()[1:]] == ["b/2", "b/3", "b/1"]
@@ -566,7 +567,7 @@ def test_logs_follow_resumes_from_the_cursor(node: str, monkeypatch: pytest.Monk
             raise RequestFailed("the node is gone")
         return {"lines": found[0], "next_after": found[1]}
 
-    monkeypatch.setattr("node.cli.logs.call_api", ask)
+    monkeypatch.setattr(AdminApi, "request", staticmethod(ask))
     shown = run("logs", "--follow", "--console", node, **ROOT)
     assert [line.split()[-1] for line in shown.stdout.splitlines()] == ["one", "two"]
     assert asked == [None, "7", "7", "8"]

@@ -6,11 +6,11 @@ import json
 import re
 from collections.abc import Mapping
 from typing import Any
-from urllib.parse import quote
 from xml.etree.ElementTree import Element, SubElement, tostring
 
 from defusedxml.ElementTree import ParseError, fromstring
 
+from node.cli.admin_requests import Query, quote_segment
 from node.cli.client import ClientConfig, RequestFailed, send_signed
 
 Table = dict[str, Any]
@@ -94,9 +94,7 @@ class BucketClient:
             method, data = "DELETE", b""
         self._request(method, _path(bucket), ((address, ""),), data)
 
-    def _request(
-        self, method: str, path: str, query: tuple[tuple[str, str], ...] = (), data: bytes = b""
-    ) -> bytes:
+    def _request(self, method: str, path: str, query: Query = (), data: bytes = b"") -> bytes:
         endpoint = self._access.s3
         status, answer = send_signed(self._access, endpoint, method, path, query, data)
         if status < 300:
@@ -110,7 +108,7 @@ class BucketClient:
 
 
 def _path(bucket: str) -> str:
-    return f"/{quote(bucket, safe='')}"
+    return f"/{quote_segment(bucket)}"
 
 
 # ---- XML and tables ------------------------------------------------------------------------------------

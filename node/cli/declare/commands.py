@@ -13,64 +13,60 @@ from functools import partial
 from io import BytesIO
 from pathlib import Path
 from typing import Annotated
-from urllib.parse import quote
 
 import msgspec
 import tomli_w
 import typer
 
-from node.cli.admin_requests import ConsoleOption, Endpoint, call_api, fetch_all_pages
+from node.cli.admin_requests import AdminApi, quote_segment
 from node.cli.archive_import import DryRun
-from node.cli.client import ClientConfig, RequestFailed, load_client_config, send_signed
+from node.cli.client import ClientConfig, RequestFailed, send_signed
 from node.cli.declare.bucket_settings import SETTINGS, BucketClient, Table, equivalent
 from node.cli.declare.config_file import Bucket, DesiredState, Key, User, read, resolve_secret
-from node.config.sources import environment
 from node.errors import ConfigError
 
 
 @dataclass(frozen=True, slots=True)
 class PlannedChange:
     description: str
-    do: Callable[[], object]
+    apply: Callable[[], object]
 
 
 class CurrentState:
     """A snapshot of the cluster's policies, users and quotas, with the clients that change them."""
 
-    def __init__(self, access: ClientConfig, endpoint: str | None, console: str | None) -> None:
-        self.access = access
-        self.buckets = BucketClient(access)
-        self.request = partial(call_api, endpoint=endpoint, console=console)
-        rows = partial(fetch_all_pages, endpoint=endpoint, console=console)
-        self.policies = {each["name"]: each for each in rows("/policies", "policies", "name")}
-        self.users = {each["name"]: each for each in rows("/users", "users", "name")}
-        self.limits = {each["name"]: each for each in rows("/buckets", "buckets", "name")}
+    def __init__(self, api: AdminApi) -> None:
+        self.api = api
+        self.buckets = BucketClient(api.load_config())
+        self.policies = {each["name"]: each for each in api.list_all("policies")}
+        self.users = {each["name"]: each for each in api.list_all("users")}
+        self.limits = {each["name"]: each for each in api.list_all("buckets")}
+
+    def plan_request(
+        self, description: str, method: str, path: str, body: object = None
+    ) -> PlannedChange:
+        return PlannedChange(description, partial(self.api.request, method, path, body))
 
     def keys_of(self, user: str) -> dict[str, bool]:
         """Returns whether each of the user's access keys is enabled."""
-        rows = self.request("GET", f"/users/{_quote_segment(user)}/keys")["keys"]
+        rows = self.api.request("GET", f"/users/{quote_segment(user)}/keys")["keys"]
         return {each["access_key"]: each["enabled"] for each in rows}
-
-
-def _quote_segment(text: str) -> str:
-    return quote(text, safe="-_.~")
 
 
 # ---- apply -----------------------------------------------------------------------------------------------
 def apply(
+    api: AdminApi,
     file: Annotated[Path, typer.Argument(help='TOML file, or "-" for standard input.')],
     dry_run: DryRun = False,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Create or update the users, keys, policies and buckets in a file. Everything else is left unchanged."""
     wanted = read(file)
-    cluster = CurrentState(_access(endpoint, console), endpoint, console)
+    cluster = CurrentState(api)
     steps = list(plan_changes(wanted, cluster, file))
     for number, step in enumerate(steps):
         if not dry_run:
             try:
-                step.do()
+                step.apply()
             except RequestFailed as error:
                 left = f"{number} of {len(steps)} steps were applied; fix the error and apply the file again"
                 raise RequestFailed(f"{step.description}: {error}\n{left}", error.status) from error
@@ -90,9 +86,7 @@ def plan_changes(
         if existing is None or existing["document"] != document:
             body = {"name": name, "document": document}
             action = "update" if existing else "create"
-            yield PlannedChange(
-                f"{action} policy {name}", partial(cluster.request, "POST", "/policies", body)
-            )
+            yield cluster.plan_request(f"{action} policy {name}", "POST", "/policies", body)
     for name, user in wanted.users.items():
         yield from _steps_for_user(name, user, cluster, file)
     names = set(cluster.buckets.names())
@@ -103,11 +97,9 @@ def plan_changes(
 def _steps_for_user(
     name: str, user: User, cluster: CurrentState, file: Path
 ) -> Iterator[PlannedChange]:
-    existing, path = cluster.users.get(name), f"/users/{_quote_segment(name)}"
+    existing, path = cluster.users.get(name), f"/users/{quote_segment(name)}"
     if existing is None:
-        yield PlannedChange(
-            f"create user {name}", partial(cluster.request, "POST", "/users", {"name": name})
-        )
+        yield cluster.plan_request(f"create user {name}", "POST", "/users", {"name": name})
     keys = cluster.keys_of(name) if existing else {}
     for key in user.keys:
         if key.id not in keys:
@@ -119,36 +111,28 @@ def _steps_for_user(
                     "secrets with `holdfast config export --with-keys`"
                 )
             body = {"access_key": key.id, "secret_key": secret}
-            yield PlannedChange(
-                f"create access key {key.id} of {name}",
-                partial(cluster.request, "POST", f"{path}/keys", body),
+            yield cluster.plan_request(
+                f"create access key {key.id} of {name}", "POST", f"{path}/keys", body
             )
         if keys.get(key.id, True) is not key.enabled:
-            yield PlannedChange(
+            yield cluster.plan_request(
                 f"{'enable' if key.enabled else 'disable'} access key {key.id} of {name}",
-                partial(
-                    cluster.request,
-                    "PATCH",
-                    f"{path}/keys/{_quote_segment(key.id)}",
-                    {"enabled": key.enabled},
-                ),
+                "PATCH",
+                f"{path}/keys/{quote_segment(key.id)}",
+                {"enabled": key.enabled},
             )
-    has = set((existing or {}).get("policies") or ())
+    attached = set((existing or {}).get("policies") or ())
     for policy in user.policies or ():
-        if policy not in has:
-            yield PlannedChange(
-                f"attach policy {policy} to {name}",
-                partial(cluster.request, "PUT", f"{path}/policies/{_quote_segment(policy)}"),
-            )
-    for policy in sorted(has - set(user.policies)) if user.policies is not None else ():
-        yield PlannedChange(
-            f"detach policy {policy} from {name}",
-            partial(cluster.request, "DELETE", f"{path}/policies/{_quote_segment(policy)}"),
-        )
+        if policy not in attached:
+            target = f"{path}/policies/{quote_segment(policy)}"
+            yield cluster.plan_request(f"attach policy {policy} to {name}", "PUT", target)
+    for policy in sorted(attached - set(user.policies)) if user.policies is not None else ():
+        target = f"{path}/policies/{quote_segment(policy)}"
+        yield cluster.plan_request(f"detach policy {policy} from {name}", "DELETE", target)
     if (existing or {"enabled": True})["enabled"] is not user.enabled:
-        yield PlannedChange(
-            f"{'enable' if user.enabled else 'disable'} user {name}",
-            partial(cluster.request, "PATCH", path, {"enabled": user.enabled}),
+        action = "enable" if user.enabled else "disable"
+        yield cluster.plan_request(
+            f"{action} user {name}", "PATCH", path, {"enabled": user.enabled}
         )
 
 
@@ -169,24 +153,21 @@ def _steps_for_bucket(
     after = (before[0] if size is None else size, before[1] if objects is None else objects)
     if after != before:
         body = {"size_bytes": after[0], "objects": after[1]}
-        yield PlannedChange(
-            f"set quota of bucket {name}",
-            partial(cluster.request, "PUT", f"/buckets/{_quote_segment(name)}/quota", body),
+        yield cluster.plan_request(
+            f"set quota of bucket {name}", "PUT", f"/buckets/{quote_segment(name)}/quota", body
         )
 
 
 # ---- export ----------------------------------------------------------------------------------------------
 def export(
+    api: AdminApi,
     with_keys: Annotated[
         bool, typer.Option("--with-keys", help="Include secret keys. Store the output securely.")
     ] = False,
-    endpoint: Endpoint = None,
-    console: ConsoleOption = None,
 ) -> None:
     """Print users, keys, policies and buckets as a file for `holdfast config apply`."""
-    access = _access(endpoint, console)
-    cluster = CurrentState(access, endpoint, console)
-    known = _secrets(access) if with_keys else {}
+    cluster = CurrentState(api)
+    known = _secrets(api.load_config()) if with_keys else {}
     tables = {
         "policies": {
             name: each["document"]
@@ -223,8 +204,8 @@ def _bucket(cluster: CurrentState, name: str) -> Table:
 def _secrets(access: ClientConfig) -> dict[str, str]:
     """Returns the secret of every access key, using the API and permissions of `mc admin cluster iam export`."""
     # Clients of the MinIO admin API sign without a region.
-    of_no_region = replace(access, region="")
-    status, answer = send_signed(of_no_region, access.s3, "GET", "/minio/admin/v3/export-iam")
+    without_region = replace(access, region="")
+    status, answer = send_signed(without_region, access.s3, "GET", "/minio/admin/v3/export-iam")
     if status >= 300:
         raise RequestFailed(f"{access.s3} returned {status}: {answer.decode(errors='replace')}")
     with zipfile.ZipFile(BytesIO(answer)) as archive:
@@ -233,7 +214,3 @@ def _secrets(access: ClientConfig) -> dict[str, str]:
             for name in ("users", "svcaccts")
         )
     return {name: each["secretKey"] for name, each in {**users, **keys}.items()}
-
-
-def _access(endpoint: str | None, console: str | None) -> ClientConfig:
-    return load_client_config(environment(), endpoint=endpoint, console=console)
