@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from fastapi import Request, Response
+from fastapi import Request, Response, params
 
 from iam.errors import AuthError
 from iam.model import Directory
@@ -47,6 +47,8 @@ class Requester:
 
 
 class AccessControl:
+    """Logs users in and out, identifies the caller of a request, and checks their permissions."""
+
     def __init__(self, services: Services) -> None:
         self._services = services
 
@@ -87,9 +89,7 @@ class AccessControl:
     def start_session(
         self, caller: Caller, secret: str, session_token: str = ""
     ) -> tuple[str, str, float]:
-        """Returns (cookie value, CSRF token, expiry) of a new session. It ends early if temporary credentials
-        expire.
-        """
+        """Returns (cookie value, CSRF token, expiry) of a new session, which cannot outlive temporary credentials."""
         services = self._services
         audit.set_caller(caller.principal.arn, caller.access_key)
         return session.issue(
@@ -236,6 +236,10 @@ class AccessControl:
 
         return dependency
 
+    def require(self, action: str) -> list[params.Depends]:
+        """Returns the `dependencies` of a route that requires `action`."""
+        return [params.Depends(self.admin(action))]
+
     async def identities(
         self, request: Request, action: str | Callable[[Directory], str], **given: str
     ) -> AuthorizedDirectory:
@@ -250,7 +254,7 @@ class AccessControl:
     async def perform(
         self, request: Request, action: str, given: Mapping[str, Any]
     ) -> Mapping[str, Any]:
-        """Runs an IAM action as the requester. See `Authorizer.perform`."""
+        """Runs an IAM action as the requester. See `LocalIamClient.perform`."""
         requester = await self.authenticate(request)
         return await self._services.authorizer.perform(
             request.scope, requester.caller, action, given, deadline=request_deadline(request)

@@ -109,16 +109,13 @@ class ErrorInfo:
 
     @property
     def json_body(self) -> dict[str, str]:
-        """The JSON body of the error response."""
         return {"code": self.code, "message": self.message, "advice": self.advice}
 
 
 def translate(error: BaseException) -> ErrorInfo | None:
     """Returns the response for an expected error, or None for one that must be logged and reported as a 500."""
-    if isinstance(error, NotLoggedIn):
-        return ErrorInfo(status=401, code="NotLoggedIn", message=_message_of(error))
-    if isinstance(error, LoginRefused):
-        return ErrorInfo(status=401, code="LoginRefused", message=_message_of(error))
+    if isinstance(error, NotLoggedIn | LoginRefused):
+        return ErrorInfo(status=401, code=type(error).__name__, message=_message_of(error))
     if isinstance(error, TooManyAttempts):
         return ErrorInfo(
             status=429,

@@ -40,8 +40,6 @@ from node.identity.callers import Authenticated, Caller, Credential
 from node.identity.key_usage import KeyUsageTracker
 from node.model.buckets import BucketInfo, BucketUsage
 
-# ---- authorization ----------------------------------------------------------------------------------
-
 
 # ---- authentication and cluster-wide settings -------------------------------------------------------
 class AccountAndKeyAdmin(Protocol):
@@ -52,7 +50,7 @@ class AccountAndKeyAdmin(Protocol):
 
 
 class ClusterDirectory(Protocol):
-    """The part of the directory that handlers may read. Users and policies are reachable only through authorization."""
+    """The cluster's accounts and master keys. Users and policies are left out, as they need IAM authorization."""
 
     @property
     def accounts(self) -> tuple[Account, ...]: ...
@@ -61,13 +59,13 @@ class ClusterDirectory(Protocol):
 
 
 class Sessions(Protocol):
-    """Validates temporary credentials."""
+    """Validates a temporary (STS) access key with its session token, and returns its credential."""
 
     async def credential(self, access_key: str, token: str, *, deadline: float) -> Credential: ...
 
 
 class Identity(Protocol):
-    """The part of the identity service that the admin API and the console may use."""
+    """The identity service as handlers see it: authentication, accounts and master keys."""
 
     uses: KeyUsageTracker
 
@@ -108,27 +106,22 @@ class ClusterView(Protocol):
 
     async def pause_repair(self, paused: bool, *, deadline: float) -> Repair:
         """Pauses or resumes repair on all nodes. Raises Unavailable if too few are reachable to store the setting."""
-        ...
 
     async def census(self, *, deadline: float) -> RedundancyScan:
         """Runs a redundancy scan and waits for it. This is the only call that may take more than a second."""
-        ...
 
     def start_scan(self) -> RedundancyScan:
         """Starts a redundancy scan in the background and returns its progress with the previous result."""
-        ...
 
     def scan_progress(self) -> RedundancyScan: ...
 
     async def start_scrub(self, *, deadline: float) -> Scrub:
         """Starts a scrub from the beginning on every online node, without waiting for it."""
-        ...
 
     def scrub(self) -> Scrub: ...
 
     async def replication(self, bucket: str, *, deadline: float) -> Replication:
         """Returns the replication status of a bucket. Raises ClientError if it has no replication rules."""
-        ...
 
     async def vault_keys(self) -> VaultKeys: ...
 
@@ -136,31 +129,25 @@ class ClusterView(Protocol):
         self, wanted: KeyScanRequest, *, rewrap: bool, deadline: float
     ) -> KeyScanResult:
         """Counts or rewraps the next batch of objects encrypted with a Vault key."""
-        ...
 
     def locks(self, after: str | None = None) -> tuple[Lock, ...]:
         """Returns a page of this node's lock table: the oldest locks, or those whose names sort after `after`."""
-        ...
 
     async def release_lock(self, resource: str, *, deadline: float) -> bool:
         """Force-releases a lock on every reachable lock server. Returns False if it was not held."""
-        ...
 
     async def accept_drive(
         self, node: str, path: str, *, rebuild: bool = False, deadline: float
     ) -> None:
-        """Adds a drive, emptying it first if `rebuild` is set. Raises ClientError if the node has no such drive."""
-        ...
+        """Accepts a drive, emptying it first if `rebuild` is set. Raises ClientError if the node has no such drive."""
 
     def pools(self) -> Pools: ...
 
     async def add_pool(self, parity: int | None, *, deadline: float) -> Pools:
         """Adds a pool. Like all pool changes, raises ClientError or Unavailable with the unmet precondition."""
-        ...
 
     async def drain_pool(self, number: int, *, force: bool, deadline: float) -> Pools:
         """Drains a pool, numbered from 1. `force` proceeds even if the others may not have enough free space."""
-        ...
 
     async def remove_pool(self, number: int, *, deadline: float) -> Pools: ...
 
@@ -168,39 +155,31 @@ class ClusterView(Protocol):
 
     async def readiness(self, node: str, *, deadline: float) -> NodeReadiness:
         """Requests a node's readiness from that node. Raises Unavailable if it does not respond."""
-        ...
 
     async def stop_node(
         self, node: str, *, restart: bool, force: bool, deadline: float
     ) -> NodeReadiness:
         """Stops or restarts a node gracefully. Without `force`, refuses if the cluster needs the node."""
-        ...
 
     async def log(self, node: str, after: int | None, level: LogLevel, *, deadline: float) -> Log:
         """Returns recent log lines of `node` (default: this one). Raises Unavailable if it does not respond."""
-        ...
 
     async def trace(
         self, node: str, after: int | None, *, failed: bool, slow: bool, deadline: float
     ) -> Trace:
         """Returns recent S3 requests of `node`, optionally only the failed or slow ones."""
-        ...
 
     async def diagnosis(self, node: str, *, deadline: float) -> SupportBundle:
         """Returns a node's support bundle, with secrets redacted."""
-        ...
 
     async def history(self, node: str, *, coarse: bool, deadline: float) -> History:
         """Returns the metrics of `node` (default: all) for the last minutes, or hours if `coarse` is set."""
-        ...
 
     def alerts(self) -> Alerts:
         """Returns the alerts of all online nodes, without runbooks."""
-        ...
 
     def config(self) -> tuple[ConfigValue, ...]:
         """Returns the effective settings and their sources, with secrets masked."""
-        ...
 
 
 class Migrations(Protocol):
@@ -212,13 +191,11 @@ class Migrations(Protocol):
         self, scope: Scope, caller: Caller, wanted: NewMigration, *, deadline: float
     ) -> MigrationPlan:
         """Returns which settings a migration would copy or lose, without changing anything."""
-        ...
 
     async def begin(
         self, scope: Scope, caller: Caller, wanted: NewMigration, *, deadline: float
     ) -> Migration:
         """Starts a migration. The new bucket belongs to the caller and serves the source's objects immediately."""
-        ...
 
     async def migrations(self, *, deadline: float) -> tuple[Migration, ...]: ...
 

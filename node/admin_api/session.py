@@ -23,6 +23,7 @@ import msgspec
 
 from iam.session import MAX_TOKEN_BYTES
 from node import limits
+from node.http.proxies import is_trusted
 
 _COOKIE = "holdfast_session"
 PURPOSE = "console"
@@ -174,14 +175,14 @@ class LoginThrottle:
             self._sources.popitem(last=False)
 
 
-def client_address(address: str, forwarded: Sequence[str], trusted_proxies: Sequence[str]) -> str:
+def client_address(address: str, forwarded: Sequence[str], trusted_proxies: tuple[str, ...]) -> str:
     """Returns the address to throttle: that of the socket, or the one that a trusted proxy forwarded.
 
     An IPv6 address is reduced to its /64, because one client controls the entire network.
     """
-    if _within(address, trusted_proxies):
+    if is_trusted(address, trusted_proxies):
         for candidate in reversed(forwarded):
-            if not _within(candidate, trusted_proxies):
+            if not is_trusted(candidate, trusted_proxies):
                 address = candidate
                 break
     try:
@@ -191,11 +192,3 @@ def client_address(address: str, forwarded: Sequence[str], trusted_proxies: Sequ
     if found.version == 6:
         return str(ipaddress.ip_network((found, 64), strict=False))
     return str(found)
-
-
-def _within(address: str, networks: Sequence[str]) -> bool:
-    try:
-        found = ipaddress.ip_address(address)
-    except ValueError:
-        return False
-    return any(found in ipaddress.ip_network(network) for network in networks)

@@ -7,7 +7,7 @@ from importlib.metadata import version
 from typing import Any
 
 import structlog
-from fastapi import APIRouter, FastAPI, Request
+from fastapi import FastAPI, Request
 from fastapi.exceptions import RequestValidationError
 from fastapi.responses import JSONResponse, Response
 from starlette.exceptions import HTTPException
@@ -31,8 +31,6 @@ from node.console.pages.rendering import (
     page_router,
     redirect_to_login,
 )
-from node.console.presigned_urls import add_presign_route
-from node.console.s3_operations import add_s3_operation_route
 from node.errors import HoldfastError
 from node.guard.guard import Guard
 from node.http.asgi import Receive, Scope, Send
@@ -41,11 +39,7 @@ from node.observe.metrics.requests import RequestMetrics
 from node.runtime.interfaces import Clock, Rng
 from node.s3.local_client import LocalS3Client
 
-PAGES: tuple[PageModule, ...] = (
-    bucket_pages,
-    identity_pages,
-    cluster_pages,
-)  # in menu order
+PAGES: tuple[PageModule, ...] = (bucket_pages, identity_pages, cluster_pages)  # in menu order
 _CODES = {401: "NotLoggedIn", 404: "NoSuchPage", 405: "MethodNotAllowed"}
 _MESSAGES = {404: "Page not found.", 405: "This page does not support the request method."}
 
@@ -53,17 +47,33 @@ _MESSAGES = {404: "Page not found.", 405: "This page does not support the reques
 class ConsoleApp(FastAPI):
     """A FastAPI application that sends every HTTP request through `RequestMiddleware` first."""
 
-    request_middleware: RequestMiddleware
-    access: AccessControl
+    def __init__(self, services: Services, guard: Guard, metrics: RequestMetrics) -> None:
+        super().__init__(
+            title="Holdfast administration",
+            version=version("holdfast"),
+            openapi_url=None,  # see _serve_schema
+            docs_url=None,  # these pages load third-party scripts
+            redoc_url=None,
+        )
+        self.access = access = AccessControl(services)
+        self._middleware = RequestMiddleware(super().__call__, guard, services, metrics)
+        pages = Pages(services, access, [link for module in PAGES for link in module.NAVIGATION])
+        _add_error_handlers(self, pages)
+        self.add_route(f"{api.PREFIX}/openapi.json", self._serve_schema, include_in_schema=False)
+        # Not include_router: it builds every route a second time, during the first request and on the event loop.
+        self.router.routes += api.admin_router(services, access).routes
+        self.router.routes += json_router(services, access).routes
+        self.router.routes += page_router(pages, PAGES).routes
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
-            await self.request_middleware(scope, receive, send)
+            await self._middleware(scope, receive, send)
         else:
             await super().__call__(scope, receive, send)
 
-    async def dispatch(self, scope: Scope, receive: Receive, send: Send) -> None:
-        await super().__call__(scope, receive, send)
+    def _serve_schema(self, request: Request) -> Response:
+        """Not a coroutine, so that it runs in a thread: the first call takes half a second."""
+        return JSONResponse(self.openapi())
 
 
 def create_console(
@@ -96,63 +106,25 @@ def create_console(
         settings=settings,
         log=log if log is not None else structlog.get_logger("holdfast.console"),
     )
-    access = AccessControl(services)
-    pages = Pages(services, access, [link for module in PAGES for link in module.NAVIGATION])
-    app = ConsoleApp(
-        title="Holdfast administration",
-        version=version("holdfast"),
-        openapi_url=None,  # see _add_schema
-        docs_url=None,  # these pages load third-party scripts
-        redoc_url=None,
-    )
-    app.access = access
-    app.request_middleware = RequestMiddleware(
-        app.dispatch, guard, clock, rng, metrics, services.log
-    )
-    _add_error_handlers(app, pages)
-    _add_schema(app)
-    # Not include_router: it builds every route a second time, during the first request and on the event loop.
-    for router in (
-        api.admin_router(services, access),
-        json_router(services, access),
-        _storage_router(services, access),
-        page_router(pages, PAGES),
-    ):
-        app.router.routes += router.routes
-    return app
-
-
-def _add_schema(app: FastAPI) -> None:
-    def schema(request: Request) -> Response:
-        """Not a coroutine, so that it runs in a thread: the first call takes half a second."""
-        return JSONResponse(app.openapi())
-
-    app.add_route(f"{api.PREFIX}/openapi.json", schema, include_in_schema=False)
-
-
-def _storage_router(services: Services, access: AccessControl) -> APIRouter:
-    router = APIRouter(prefix="/api")
-    add_s3_operation_route(router, services, access)
-    add_presign_route(router, services, access)
-    return router
+    return ConsoleApp(services, guard, metrics)
 
 
 def _add_error_handlers(app: FastAPI, pages: Pages) -> None:
-    def answer(request: Request, fault: ErrorInfo) -> Response:
+    def respond(request: Request, fault: ErrorInfo) -> Response:
         if is_html_path(request.url.path):
             return pages.fault(request, fault)
         headers = {"retry-after": str(fault.retry_after_s)} if fault.retry_after_s else None
         return JSONResponse(fault.json_body, status_code=fault.status, headers=headers)
 
-    async def foreseen(request: Request, error: Exception) -> Response:
+    async def handle_expected(request: Request, error: Exception) -> Response:
         if isinstance(error, NotLoggedIn) and is_html_path(request.url.path):
             return redirect_to_login(request)
         fault = translate(error)
         if fault is None:
             raise error
-        return answer(request, fault)
+        return respond(request, fault)
 
-    async def malformed(request: Request, error: Exception) -> Response:
+    async def handle_invalid(request: Request, error: Exception) -> Response:
         assert isinstance(error, RequestValidationError)
         problems = "; ".join(
             f"{'.'.join(str(part) for part in each['loc'])}: {each['msg']}"
@@ -160,15 +132,15 @@ def _add_error_handlers(app: FastAPI, pages: Pages) -> None:
         )
         if len(error.errors()) > 5:
             problems += f"; and {len(error.errors()) - 5} more"
-        return answer(request, ErrorInfo(status=400, code="InvalidRequest", message=problems))
+        return respond(request, ErrorInfo(status=400, code="InvalidRequest", message=problems))
 
-    async def unknown(request: Request, error: Exception) -> Response:
+    async def handle_http_error(request: Request, error: Exception) -> Response:
         assert isinstance(error, HTTPException)
         code = _CODES.get(error.status_code, "InvalidRequest")
         message = _MESSAGES.get(error.status_code, error.detail)
-        return answer(request, ErrorInfo(status=error.status_code, code=code, message=message))
+        return respond(request, ErrorInfo(status=error.status_code, code=code, message=message))
 
-    app.add_exception_handler(HoldfastError, foreseen)
-    app.add_exception_handler(IamError, foreseen)
-    app.add_exception_handler(RequestValidationError, malformed)
-    app.add_exception_handler(HTTPException, unknown)
+    app.add_exception_handler(HoldfastError, handle_expected)
+    app.add_exception_handler(IamError, handle_expected)
+    app.add_exception_handler(RequestValidationError, handle_invalid)
+    app.add_exception_handler(HTTPException, handle_http_error)

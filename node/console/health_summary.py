@@ -111,12 +111,12 @@ def _state(node: Node, what: str) -> str:
 
 def _notices(status: Cluster) -> list[str]:
     """Returns the node's notices, except those about unresponsive drives that are already listed."""
-    silent = tuple(f"{place}: does not respond" for place in _failed_drives(status))
-    return [notice for notice in status.notices if not notice.startswith(silent)]
+    listed = tuple(f"{drive}: does not respond" for drive in _failed_drives(status))
+    return [notice for notice in status.notices if not notice.startswith(listed)]
 
 
 def _drives(status: Cluster) -> list[str]:
-    return [f"{place} is {state}" for place, state in _failed_drives(status).items()]
+    return [f"{drive} is {state}" for drive, state in _failed_drives(status).items()]
 
 
 def _failed_drives(status: Cluster) -> dict[str, str]:
@@ -142,16 +142,18 @@ def _repair(status: Cluster) -> list[str]:
         lines.append(line)
     elif repair.paused:
         lines.append("repair is paused")
-    for fill in repair.fills:
-        line = f"{fill.node}{fill.path} is being rebuilt"
+    for rebuild in repair.fills:
+        line = f"{rebuild.node}{rebuild.path} is being rebuilt"
         lines.append(
-            line if fill.eta_s is None else f"{line}, about {format_duration(fill.eta_s)} left"
+            line
+            if rebuild.eta_s is None
+            else f"{line}, about {format_duration(rebuild.eta_s)} left"
         )
     # Heartbeats report a replaced drive before its node reports the progress.
     if not repair.fills and (rebuilding := sum(each.rebuilding for each in status.sets)):
         lines.append(f"{format_count(rebuilding, 'drive')} being rebuilt")
-    census = repair.census
-    if census is not None and census.finished_s and not census.whole and not repair.queue:
+    scan = repair.census
+    if scan is not None and scan.finished_s and not scan.whole and not repair.queue:
         lines.append("the last redundancy scan found objects with missing shards")
     # Every write is briefly in doubt, so only old ones are reported.
     if repair.undecided and repair.undecided_oldest_s >= RESOLVE_AFTER_S:

@@ -2,30 +2,28 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-from fastapi import APIRouter, Depends, Request
+from fastapi import APIRouter, Request
 from fastapi.responses import JSONResponse, Response
 
 from node.admin_api import models
 from node.admin_api.access import AccessControl
-from node.admin_api.routes.router import cluster_status
+from node.admin_api.routes.router import ERROR_RESPONSES, cluster_status
 from node.admin_api.services import Services
 from node.console.objects import add_bucket_routes, add_object_routes
-
-_ERROR_RESPONSES: dict[int | str, dict[str, Any]] = {
-    status: {"model": models.ErrorResponse} for status in (400, 401, 403, 404, 409, 429, 503)
-}
+from node.console.presigned_urls import add_presign_route
+from node.console.s3_operations import add_s3_operation_route
 
 
 def json_router(services: Services, access: AccessControl) -> APIRouter:
-    router = APIRouter(prefix="/api", responses=_ERROR_RESPONSES)
+    router = APIRouter(prefix="/api", responses={**ERROR_RESPONSES, 429: ERROR_RESPONSES[400]})
     _add_sessions(router, access)
     add_bucket_routes(router, services, access)
     add_object_routes(router, services, access)
+    add_s3_operation_route(router, services, access)
+    add_presign_route(router, services, access)
 
-    @router.get("/cluster", dependencies=[Depends(access.admin("GetCluster"))])
-    async def cluster() -> models.Cluster:
+    @router.get("/cluster", dependencies=access.require("GetCluster"))
+    async def get_cluster() -> models.Cluster:
         return cluster_status(services)
 
     return router

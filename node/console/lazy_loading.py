@@ -8,27 +8,27 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from node.runtime.interfaces import Cpu
 
 if TYPE_CHECKING:
-    from node.http.asgi import Receive, Scope, Send  # imports all the models
+    from starlette.types import ASGIApp, Receive, Scope, Send
 
 
 class LazyConsole:
     """An ASGI application that forwards to the real one, which `make` imports and builds in a thread."""
 
-    def __init__(self, make: Callable[[], Any], cpu: Cpu) -> None:
+    def __init__(self, make: Callable[[], ASGIApp], cpu: Cpu) -> None:
         self._make = make
         self._cpu = cpu
-        self._making: asyncio.Future[Any] | None = None
+        self._making: asyncio.Future[ASGIApp] | None = None
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         application = await self.application()
         await application(scope, receive, send)
 
-    async def application(self) -> Any:
+    async def application(self) -> ASGIApp:
         """Returns the application, loading it once. A cancelled caller does not stop it; a failure is retried."""
         making = self._making
         if making is None or (making.done() and making.exception() is not None):

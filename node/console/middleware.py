@@ -7,13 +7,13 @@ aborts the connection if a response fails after it has started.
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 import msgspec
+from starlette.types import ASGIApp
 
 from node import limits
 from node.admin_api.errors import ErrorInfo, translate
-from node.admin_api.services import DEADLINE
+from node.admin_api.services import DEADLINE, Services
 from node.errors import CodedError, Shed
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
@@ -21,7 +21,6 @@ from node.http.asgi import ABORT, Message, Receive, Scope, Send
 from node.observe import audit
 from node.observe.log import request_id as request_ids
 from node.observe.metrics.requests import RequestMetrics
-from node.runtime.interfaces import Clock, Rng
 
 REQUEST_ID = "holdfast.request"  # ASGI scope key
 
@@ -51,11 +50,12 @@ _HEADERS: tuple[tuple[bytes, bytes], ...] = (
 )
 
 
+# Routes that accept large bodies.
 _ARCHIVES = (
     "/admin/v1/identities/import",
     "/admin/v1/identities/correct",
     "/admin/v1/buckets/import",
-)  # routes that accept large bodies
+)
 # S3 operations whose duration grows with the object size.
 _LONG = ("/operations/CopyObject", "/operations/CompleteMultipartUpload")
 
@@ -97,14 +97,14 @@ class RequestMiddleware:
     """Runs each request under its guard policy and turns every exception into a response."""
 
     def __init__(
-        self, app: Any, guard: Guard, clock: Clock, rng: Rng, metrics: RequestMetrics, log: Any
+        self, app: ASGIApp, guard: Guard, services: Services, metrics: RequestMetrics
     ) -> None:
         self._app = app
         self._guard = guard
-        self._clock = clock
-        self._rng = rng
+        self._clock = services.clock
+        self._rng = services.rng
         self._metrics = metrics
-        self._log = log
+        self._log = services.log
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         row = guard_policy_name(scope["method"], scope["path"])
@@ -116,8 +116,7 @@ class RequestMiddleware:
         async def attempt(until: float) -> None:
             scope[DEADLINE] = until
             upload = row == "transfer" and scope["method"] == "PUT"
-            take = receive if upload else _limited(scope, receive)
-            await self._app(scope, take, reply.send)
+            await self._app(scope, receive if upload else _limited(scope, receive), reply.send)
 
         try:
             policy = ADMIN[row]
@@ -183,7 +182,7 @@ def _limited(scope: Scope, receive: Receive) -> Receive:
         raise _too_large(most)
     taken = 0
 
-    async def take() -> Message:
+    async def receive_limited() -> Message:
         nonlocal taken
         message = await receive()
         taken += len(message.get("body", b""))
@@ -191,7 +190,7 @@ def _limited(scope: Scope, receive: Receive) -> Receive:
             raise _too_large(most)
         return message
 
-    return take
+    return receive_limited
 
 
 def _too_large(most: int) -> CodedError:

@@ -1,4 +1,4 @@
-"""The console's /api routes for buckets and objects, which run with the user's S3 permissions.
+"""Defines the console's /api routes for buckets and objects, which run with the user's S3 permissions.
 
 Keys are passed as query parameters, because browsers normalize URL paths.
 """
@@ -38,11 +38,11 @@ def add_bucket_routes(router: APIRouter, services: Services, access: AccessContr
     data = services.data
 
     @router.get("/buckets")
-    async def buckets(request: Request) -> models.Buckets:
+    async def list_buckets(request: Request) -> models.Buckets:
         return await visible_buckets(request, services, await access.authenticate(request))
 
     @router.post("/buckets", status_code=201)
-    async def create(request: Request, new: models.NewBucket) -> models.Bucket:
+    async def create_bucket(request: Request, new: models.NewBucket) -> models.Bucket:
         requester = await access.authenticate(request)
         made = await data.create_bucket(
             request.scope, requester.caller, new.name, deadline=request_deadline(request)
@@ -52,7 +52,7 @@ def add_bucket_routes(router: APIRouter, services: Services, access: AccessContr
         )
 
     @router.get("/buckets/{bucket}")
-    async def one(request: Request, bucket: str) -> models.Bucket:
+    async def get_bucket(request: Request, bucket: str) -> models.Bucket:
         """Returns the bucket's quota and whether it is public, without its usage."""
         requester, deadline = await access.authenticate(request), request_deadline(request)
         info = await data.bucket(request.scope, requester.caller, bucket, deadline=deadline)
@@ -67,7 +67,7 @@ def add_bucket_routes(router: APIRouter, services: Services, access: AccessContr
         )
 
     @router.delete("/buckets/{bucket}", status_code=204)
-    async def delete(request: Request, bucket: str) -> None:
+    async def delete_bucket(request: Request, bucket: str) -> None:
         """Deletes an empty bucket."""
         requester = await access.authenticate(request)
         await data.delete_bucket(
@@ -109,12 +109,8 @@ def add_object_routes(router: APIRouter, services: Services, access: AccessContr
     data, clock = services.data, services.clock
 
     @router.get("/buckets/{bucket}/objects")
-    async def objects(
-        request: Request,
-        bucket: str,
-        prefix: str = "",
-        after: str = "",
-        delimiter: str = "/",
+    async def list_objects(
+        request: Request, bucket: str, prefix: str = "", after: str = "", delimiter: str = "/"
     ) -> models.Objects:
         requester = await access.authenticate(request)
         return await list_page(request, services, requester, bucket, prefix, after, delimiter)
@@ -156,7 +152,7 @@ def add_object_routes(router: APIRouter, services: Services, access: AccessContr
         return models.UploadResult(key=key, size=size, etag=etag)
 
     @router.delete("/buckets/{bucket}/object", status_code=204)
-    async def delete(request: Request, bucket: str, key: Key, version: str = "") -> None:
+    async def delete_object(request: Request, bucket: str, key: Key, version: str = "") -> None:
         requester = await access.authenticate(request)
         await data.delete(
             request.scope,
@@ -190,7 +186,7 @@ def add_object_routes(router: APIRouter, services: Services, access: AccessContr
         )
 
     @router.post("/buckets/{bucket}/zip", response_class=Response)
-    async def archive(
+    async def download_zip(
         request: Request,
         bucket: str,
         chosen: Annotated[Json[ZipSelection], Form()],

@@ -48,7 +48,9 @@ class PresignedUrl(BaseModel):
 
 def add_presign_route(router: APIRouter, services: Services, access: AccessControl) -> None:
     @router.post("/buckets/{bucket}/links")
-    async def link(request: Request, bucket: str, wanted: PresignRequest) -> PresignedUrl:
+    async def create_presigned_url(
+        request: Request, bucket: str, wanted: PresignRequest
+    ) -> PresignedUrl:
         """Returns a presigned URL. A GET URL requires permission to read the object."""
         requester = await access.authenticate(request)
         s3 = urlsplit(access.s3_url(request))

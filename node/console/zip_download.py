@@ -44,7 +44,7 @@ class _Buffer:
 
 
 class ZipDownload(Response):
-    """A zip download. `keys` maps object keys to their paths in the archive.
+    """A response that streams objects as a zip file. `keys` maps object keys to their paths in the archive.
 
     A read error aborts the connection, so that a partial archive is never mistaken for a complete one.
     """

@@ -63,8 +63,8 @@ class ErasureSet(ApiModel):
     """The status of an erasure set. A tolerance is how many more drives may fail; a negative one, how many are
     missing.
 
-    `margin` is the write redundancy. It and the tolerances exclude the `rebuilding` drives, which `online`
-    includes.
+    `margin` is the number of spare shards that a new object gets. It and the tolerances exclude the `rebuilding`
+    drives, which `online` includes.
     """
 
     index: int
@@ -86,7 +86,10 @@ ChangeName = Literal["", "starting", "moving"]
 
 
 class Pool(ApiModel):
-    """A pool. `number` starts at 1 and is None until the pool is added. `share` is its fraction of the keys."""
+    """The status of a pool of nodes. `number` starts at 1 and is None until the pool is added.
+
+    `share` is its fraction of the keys.
+    """
 
     number: int | None = None
     nodes: tuple[str, ...]
@@ -124,13 +127,13 @@ class Pools(ApiModel):
 
 
 class NewPool(ApiModel):
-    """Adds the first configured pool that is not yet in the cluster. `parity` defaults to that of its geometry."""
+    """A request to add the next configured pool. The default `parity` depends on its topology."""
 
     parity: int | None = None
 
 
 class PoolToDrain(ApiModel):
-    """Drains a pool. `force` proceeds even if the other pools may not have enough free space."""
+    """A request to drain a pool. `force` proceeds even if the other pools may not have enough free space."""
 
     force: bool = False
 
@@ -141,14 +144,14 @@ class NodeToReplace(ApiModel):
 
 
 class NodeToStop(ApiModel):
-    """Stops or restarts a node. `force` proceeds even if the cluster loses write quorum."""
+    """A request to stop or restart a node. `force` proceeds even if the cluster loses write quorum."""
 
     node: str
     force: bool = False
 
 
 class NodeReadiness(ApiModel):
-    """A node's own readiness. `incarnation` grows with each start. `hindrances` lists why it rejects writes."""
+    """Whether a node accepts writes, and why not (`hindrances`). `incarnation` grows with each start."""
 
     node: str
     incarnation: int

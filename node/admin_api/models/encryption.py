@@ -14,7 +14,7 @@ class VaultKeys(ApiModel):
 
 
 class KeyScanCursor(ApiModel):
-    """A scan position: an object version or an incomplete multipart upload."""
+    """The object version or incomplete multipart upload at which a master key scan stopped."""
 
     bucket: str
     is_upload: bool
@@ -23,7 +23,7 @@ class KeyScanCursor(ApiModel):
 
 
 class KeyScanRequest(ApiModel):
-    """Requests one step of a scan over all buckets. `after` is the `next` of the previous step."""
+    """Requests the next batch of a scan for objects that use a master key. `after` is the last `next`."""
 
     name: str
     after: KeyScanCursor | None = None
@@ -34,7 +34,7 @@ class KeyFailure(KeyScanCursor):
 
 
 class KeyScanResult(ApiModel):
-    """The result of one scan step. `in_use` counts object versions and uploads by master key version."""
+    """The result of one batch of a master key scan. `in_use` counts object versions and uploads by key version."""
 
     newest_version: int
     in_use: dict[int, int]

@@ -45,7 +45,7 @@ class MigrationPlan(ApiModel):
 
 
 class MigrationTask(ApiModel):
-    """Options of a task. `accept_losses` names differences that are not to be reported; `prefix` limits a repair.
+    """Options of a migration task. `accept_losses` names differences to ignore; `prefix` limits a repair.
 
     `target` and `source_bucket` name the source for comparing a bucket whose migration has ended.
     """
@@ -57,7 +57,7 @@ class MigrationTask(ApiModel):
 
 
 class MigrationTotals(ApiModel):
-    """The source's totals from a second listing: all `versions`, and the current `objects`.
+    """Counts from listing the source again to cross-check a verification: all `versions`, and current `objects`.
 
     Of the versions, `copied` exist in this cluster, and its clients have overwritten or deleted `superseded`.
     """
@@ -73,7 +73,7 @@ class MigrationTotals(ApiModel):
 
 
 class MigrationReport(ApiModel):
-    """The result of a task. `etags` counts versions whose ETag changed, `unnamed` the differences beyond `named`."""
+    """The result of a migration task. `etags` counts changed ETags, `unnamed` the differences beyond `named`."""
 
     begun_s: float
     finished_s: float

@@ -98,7 +98,7 @@ class Repair(ApiModel):
 
 
 class Lifecycle(ApiModel):
-    """Lifecycle activity since the nodes started. `bucket` is the bucket being processed.
+    """What bucket lifecycle rules have done since the nodes started. `bucket` is the bucket being processed.
 
     `protected` counts due versions under retention or legal hold. `finished_s` is the Unix time at which all due
     work was last complete. `cold_objects` and `cold_bytes` count the data in cold storage.

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from fastapi import APIRouter, Depends, Request
+from fastapi import APIRouter, Request
 
 from iam.model import owner_shown
-from node import limits
 from node.admin_api import models
 from node.admin_api.access import AccessControl, Requester
+from node.admin_api.routes.identities import paginate
 from node.admin_api.services import Services, request_deadline
 from node.buckets.quota import quota_of, set_quota
 from node.errors import HoldfastError
@@ -71,20 +71,15 @@ async def bucket_model(
 
 def add_bucket_routes(router: APIRouter, services: Services, access: AccessControl) -> None:
 
-    @router.get("/buckets", dependencies=[Depends(access.admin("ListBuckets"))])
-    async def buckets(request: Request, after: str = "") -> models.Buckets:
+    @router.get("/buckets", dependencies=access.require("ListBuckets"))
+    async def list_buckets(request: Request, after: str = "") -> models.Buckets:
         """Lists the buckets of all owners by name. To get the next page, pass the last name as `after`."""
         deadline = request_deadline(request)
-        found = [
-            each
-            for each in await services.store.list_buckets(deadline=deadline)
-            if each.name > after
-        ]
-        page = sorted(found, key=lambda each: each.name)[: limits.ADMIN_PAGE]
+        page = paginate(await services.store.list_buckets(deadline=deadline), after)
         return models.Buckets(buckets=await buckets_with_usage(services, page, deadline))
 
-    @router.put("/buckets/{bucket}/quota", dependencies=[Depends(access.admin("SetBucketQuota"))])
-    async def limit(request: Request, bucket: str, wanted: models.BucketQuota) -> models.Bucket:
+    @router.put("/buckets/{bucket}/quota", dependencies=access.require("SetBucketQuota"))
+    async def put_quota(request: Request, bucket: str, wanted: models.BucketQuota) -> models.Bucket:
         """Sets a bucket's quota. Existing objects are kept even if they exceed it."""
         check_bucket_name(bucket)
         quota = Quota(size_bytes=wanted.size_bytes, objects=wanted.objects)
@@ -94,8 +89,8 @@ def add_bucket_routes(router: APIRouter, services: Services, access: AccessContr
         )
         return (await buckets_with_usage(services, [changed], deadline))[0]
 
-    @router.post("/buckets/import", dependencies=[Depends(access.admin("ListBuckets"))])
-    async def import_archive(
+    @router.post("/buckets/import", dependencies=access.require("ListBuckets"))
+    async def import_buckets(
         request: Request, dry_run: bool = False, partial: bool = False, all_locked: bool = False
     ) -> models.ImportResult:
         """Creates or updates buckets with the settings in a MinIO export archive (the body).

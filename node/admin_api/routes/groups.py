@@ -7,12 +7,16 @@ import json
 from fastapi import APIRouter, Request
 
 from iam import directory as directories
-from iam import policies as policy_changes
 from iam.model import Group as StoredGroup
 from iam.model import Role as StoredRole
 from node.admin_api import models
 from node.admin_api.access import AccessControl
-from node.admin_api.routes.identities import inline_policy_names, paginate
+from node.admin_api.routes.identities import (
+    add_attachment_routes,
+    inline_policy_names,
+    paginate,
+    policy_text,
+)
 from node.iam_api.local_client import AuthorizedDirectory
 
 
@@ -48,99 +52,71 @@ def role_model(allowed: AuthorizedDirectory, role: StoredRole) -> models.Role:
 # ---- groups -----------------------------------------------------------------------------------------
 def add_group_routes(router: APIRouter, access: AccessControl) -> None:
     @router.get("/groups")
-    async def groups(request: Request, after: str = "") -> models.Groups:
+    async def list_groups(request: Request, after: str = "") -> models.Groups:
         """Lists groups by name. To get the next page, pass the last name as `after`."""
         allowed = await access.identities(request, "iam:ListGroups")
         found = paginate(allowed.directory.groups, after)
         return models.Groups(groups=tuple(group_model(allowed, group) for group in found))
 
     @router.post("/groups", status_code=201)
-    async def create(request: Request, new: models.NewGroup) -> models.Group:
+    async def create_group(request: Request, new: models.NewGroup) -> models.Group:
         """Creates an empty group."""
         allowed = await access.identities(request, "iam:CreateGroup", GroupName=new.name)
         made = await allowed.change(
-            lambda there: directories.add_group(there, new.name, now_s=allowed.now_s)
+            lambda old: directories.add_group(old, new.name, now_s=allowed.now_s)
         )
         return group_model(allowed, made.group_index[new.name])
 
     @router.delete("/groups/{name}", status_code=204)
-    async def delete(request: Request, name: str) -> None:
+    async def delete_group(request: Request, name: str) -> None:
         """Deletes a group. It must have no members."""
         allowed = await access.identities(request, "iam:DeleteGroup", GroupName=name)
-        await allowed.change(lambda there: directories.remove_group(there, name))
+        await allowed.change(lambda old: directories.remove_group(old, name))
 
     @router.put("/groups/{name}/members/{user}", status_code=204)
-    async def add(request: Request, name: str, user: str) -> None:
+    async def add_member(request: Request, name: str, user: str) -> None:
         allowed = await access.identities(
             request, "iam:AddUserToGroup", GroupName=name, UserName=user
         )
-        await allowed.change(lambda there: directories.add_member(there, name, user))
+        await allowed.change(lambda old: directories.add_member(old, name, user))
 
     @router.delete("/groups/{name}/members/{user}", status_code=204)
-    async def remove(request: Request, name: str, user: str) -> None:
+    async def remove_member(request: Request, name: str, user: str) -> None:
         allowed = await access.identities(
             request, "iam:RemoveUserFromGroup", GroupName=name, UserName=user
         )
-        await allowed.change(lambda there: directories.remove_member(there, name, user))
+        await allowed.change(lambda old: directories.remove_member(old, name, user))
 
-    @router.put("/groups/{name}/policies/{policy}", status_code=204)
-    async def attach(request: Request, name: str, policy: str) -> None:
-        allowed = await access.identities(
-            request, "iam:AttachGroupPolicy", GroupName=name, PolicyName=policy
-        )
-        await allowed.change(lambda there: policy_changes.attach(there, policy, group=name))
-
-    @router.delete("/groups/{name}/policies/{policy}", status_code=204)
-    async def detach(request: Request, name: str, policy: str) -> None:
-        allowed = await access.identities(
-            request, "iam:DetachGroupPolicy", GroupName=name, PolicyName=policy
-        )
-        await allowed.change(lambda there: policy_changes.detach(there, policy, group=name))
+    add_attachment_routes(router, access, "group")
 
 
 # ---- roles ------------------------------------------------------------------------------------------
 def add_role_routes(router: APIRouter, access: AccessControl) -> None:
     @router.get("/roles")
-    async def roles(request: Request, after: str = "") -> models.Roles:
+    async def list_roles(request: Request, after: str = "") -> models.Roles:
         """Lists roles by name. To get the next page, pass the last name as `after`."""
         allowed = await access.identities(request, "iam:ListRoles")
         found = paginate(allowed.directory.roles, after)
         return models.Roles(roles=tuple(role_model(allowed, role) for role in found))
 
     @router.post("/roles", status_code=201)
-    async def create(request: Request, new: models.NewRole) -> models.Role:
+    async def create_role(request: Request, new: models.NewRole) -> models.Role:
         """Creates a role with a trust policy and no permissions."""
         allowed = await access.identities(request, "iam:CreateRole", RoleName=new.name)
         role = StoredRole(
             name=new.name,
-            trust=_text(new.trust),
+            trust=policy_text(new.trust),
             created_s=allowed.now_s,
             description=new.description,
             max_session_s=new.max_session_s,
         )
-        made = await allowed.change(lambda there: directories.add_role(there, role))
+        made = await allowed.change(lambda old: directories.add_role(old, role))
         return role_model(allowed, made.role_index[new.name])
 
     @router.delete("/roles/{name}", status_code=204)
-    async def delete(request: Request, name: str) -> None:
+    async def delete_role(request: Request, name: str) -> None:
         """Deletes a role, which ends all its sessions."""
         allowed = await access.identities(request, "iam:DeleteRole", RoleName=name)
-        await allowed.change(lambda there: directories.remove_role(there, name))
+        await allowed.change(lambda old: directories.remove_role(old, name))
 
-    @router.put("/roles/{name}/policies/{policy}", status_code=204)
-    async def attach(request: Request, name: str, policy: str) -> None:
-        allowed = await access.identities(
-            request, "iam:AttachRolePolicy", RoleName=name, PolicyName=policy
-        )
-        await allowed.change(lambda there: policy_changes.attach(there, policy, role=name))
-
-    @router.delete("/roles/{name}/policies/{policy}", status_code=204)
-    async def detach(request: Request, name: str, policy: str) -> None:
-        allowed = await access.identities(
-            request, "iam:DetachRolePolicy", RoleName=name, PolicyName=policy
-        )
-        await allowed.change(lambda there: policy_changes.detach(there, policy, role=name))
-
-
-def _text(document: dict[str, object] | str) -> str:
-    return document if isinstance(document, str) else json.dumps(document)
+    add_attachment_routes(router, access, "role")

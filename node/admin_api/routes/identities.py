@@ -7,7 +7,8 @@ Each route is authorized as the matching IAM action. Handlers can reach the iden
 from __future__ import annotations
 
 import json
-from typing import Any
+from collections.abc import Iterable
+from typing import Protocol, TypeVar
 
 from fastapi import APIRouter, Request
 
@@ -24,9 +25,17 @@ from node.iam_api.local_client import AuthorizedDirectory
 from node.identity import archive_import
 
 
+class _Named(Protocol):
+    @property
+    def name(self) -> str: ...
+
+
+_Row = TypeVar("_Row", bound=_Named)
+
+
 def add_identity_routes(router: APIRouter, services: Services, access: AccessControl) -> None:
     _add_users(router, access)
-    _add_attached(router, access)
+    add_attachment_routes(router, access, "user")
     _add_keys(router, services, access)
     _add_policies(router, access)
     _add_import(router, access)
@@ -77,23 +86,27 @@ def policy_models(allowed: AuthorizedDirectory) -> tuple[models.Policy, ...]:
     return tuple(policy_model(allowed, policy) for policy in policies)
 
 
-def paginate(names: Any, after: str) -> list[Any]:
+def policy_text(document: object) -> str:
+    return document if isinstance(document, str) else json.dumps(document)
+
+
+def paginate(rows: Iterable[_Row], after: str) -> list[_Row]:
     """Returns up to ADMIN_PAGE rows whose names sort after `after`, in name order."""
-    rows = sorted((row for row in names if row.name > after), key=lambda row: row.name)
-    return rows[: limits.ADMIN_PAGE]
+    later = sorted((row for row in rows if row.name > after), key=lambda row: row.name)
+    return later[: limits.ADMIN_PAGE]
 
 
 # ---- users ------------------------------------------------------------------------------------------
 def _add_users(router: APIRouter, access: AccessControl) -> None:
     @router.get("/users")
-    async def users(request: Request, after: str = "") -> models.Users:
+    async def list_users(request: Request, after: str = "") -> models.Users:
         """Lists users by name. To get the next page, pass the last name as `after`."""
         allowed = await access.identities(request, "iam:ListUsers")
         found = paginate(allowed.directory.users, after)
         return models.Users(users=tuple(user_model(allowed, user) for user in found))
 
     @router.post("/users", status_code=201)
-    async def create(request: Request, new: models.NewUser) -> models.User:
+    async def create_user(request: Request, new: models.NewUser) -> models.User:
         """Creates a user with no access keys or policies."""
         allowed = await access.identities(request, "iam:CreateUser", UserName=new.name)
         made = await allowed.change(
@@ -102,7 +115,7 @@ def _add_users(router: APIRouter, access: AccessControl) -> None:
         return user_model(allowed, made.user_index[new.name])
 
     @router.patch("/users/{name}")
-    async def update(request: Request, name: str, change: models.UserChange) -> models.User:
+    async def update_user(request: Request, name: str, change: models.UserChange) -> models.User:
         """Enables or disables a user."""
         allowed = await access.identities(request, "iam:SetUserEnabled", UserName=name)
         made = await allowed.change(
@@ -111,26 +124,27 @@ def _add_users(router: APIRouter, access: AccessControl) -> None:
         return user_model(allowed, made.user_index[name])
 
     @router.delete("/users/{name}", status_code=204)
-    async def delete(request: Request, name: str) -> None:
+    async def delete_user(request: Request, name: str) -> None:
         """Deletes a user and their access keys."""
         allowed = await access.identities(request, "iam:DeleteUser", UserName=name)
         await allowed.change(lambda directory: directories.remove_user(directory, name))
 
 
-def _add_attached(router: APIRouter, access: AccessControl) -> None:
-    @router.put("/users/{name}/policies/{policy}", status_code=204)
-    async def attach(request: Request, name: str, policy: str) -> None:
-        allowed = await access.identities(
-            request, "iam:AttachUserPolicy", UserName=name, PolicyName=policy
-        )
-        await allowed.change(lambda found: policy_changes.attach(found, policy, user=name))
+def add_attachment_routes(router: APIRouter, access: AccessControl, kind: str) -> None:
+    """Adds the routes that attach policies to a "user", "group" or "role", and detach them."""
+    path, title = f"/{kind}s/{{name}}/policies/{{policy}}", kind.capitalize()
 
-    @router.delete("/users/{name}/policies/{policy}", status_code=204)
-    async def detach(request: Request, name: str, policy: str) -> None:
-        allowed = await access.identities(
-            request, "iam:DetachUserPolicy", UserName=name, PolicyName=policy
-        )
-        await allowed.change(lambda found: policy_changes.detach(found, policy, user=name))
+    @router.put(path, status_code=204)
+    async def attach_policy(request: Request, name: str, policy: str) -> None:
+        given = {f"{title}Name": name, "PolicyName": policy}
+        allowed = await access.identities(request, f"iam:Attach{title}Policy", **given)
+        await allowed.change(lambda old: policy_changes.attach(old, policy, **{kind: name}))
+
+    @router.delete(path, status_code=204)
+    async def detach_policy(request: Request, name: str, policy: str) -> None:
+        given = {f"{title}Name": name, "PolicyName": policy}
+        allowed = await access.identities(request, f"iam:Detach{title}Policy", **given)
+        await allowed.change(lambda old: policy_changes.detach(old, policy, **{kind: name}))
 
 
 # ---- access keys ------------------------------------------------------------------------------------
@@ -162,13 +176,15 @@ async def access_key_models(
 
 def _add_keys(router: APIRouter, services: Services, access: AccessControl) -> None:
     @router.get("/users/{name}/keys")
-    async def keys(request: Request, name: str) -> models.Keys:
+    async def list_keys(request: Request, name: str) -> models.Keys:
         """Lists a user's access keys and when each was last used."""
         allowed = await access.identities(request, "iam:ListAccessKeys", UserName=name)
         return await access_key_models(allowed, services, name, deadline=request_deadline(request))
 
     @router.post("/users/{name}/keys", status_code=201)
-    async def create(request: Request, name: str, new: models.NewKey | None = None) -> models.Key:
+    async def create_key(
+        request: Request, name: str, new: models.NewKey | None = None
+    ) -> models.Key:
         """Creates an access key. Its secret is returned only in this response."""
         allowed = await access.identities(request, "iam:CreateAccessKey", UserName=name)
         wanted = new or models.NewKey()
@@ -177,7 +193,7 @@ def _add_keys(router: APIRouter, services: Services, access: AccessControl) -> N
         return models.Key(access_key=key.id, secret_key=key.secret)
 
     @router.patch("/users/{name}/keys/{access_key}", status_code=204)
-    async def update(
+    async def update_key(
         request: Request, name: str, access_key: str, change: models.UserChange
     ) -> None:
         """Activates or deactivates an access key."""
@@ -190,7 +206,7 @@ def _add_keys(router: APIRouter, services: Services, access: AccessControl) -> N
         )
 
     @router.delete("/users/{name}/keys/{access_key}", status_code=204)
-    async def delete(request: Request, name: str, access_key: str) -> None:
+    async def delete_key(request: Request, name: str, access_key: str) -> None:
         allowed = await access.identities(request, "iam:DeleteAccessKey", UserName=name)
         await allowed.change(
             lambda directory: directories.remove_access_key(
@@ -210,37 +226,38 @@ def _key_of(directory: Directory, user: str, access_key: str) -> str:
 # ---- policies ---------------------------------------------------------------------------------------
 def _add_policies(router: APIRouter, access: AccessControl) -> None:
     @router.get("/policies")
-    async def policies(request: Request, after: str = "") -> models.Policies:
+    async def list_policies(request: Request, after: str = "") -> models.Policies:
         allowed = await access.identities(request, "iam:ListPolicies")
         found = paginate(allowed.directory.policy_index.values(), after)
         return models.Policies(policies=tuple(policy_model(allowed, policy) for policy in found))
 
     @router.post("/policies", status_code=201)
-    async def put(request: Request, policy: models.Policy, replace: bool = True) -> models.Policy:
+    async def put_policy(
+        request: Request, policy: models.Policy, replace: bool = True
+    ) -> models.Policy:
         """Creates or replaces a policy. With `replace=false`, an existing name is rejected.
 
         Elements that the policy evaluator does not support are rejected.
         """
-        document = policy.document
-        text = document if isinstance(document, str) else json.dumps(document)
+        text = policy_text(policy.document)
 
-        def action(there: Directory) -> str:
-            replaces = replace and policy.name in there.policy_index
+        def action(directory: Directory) -> str:
+            replaces = replace and policy.name in directory.policy_index
             return "iam:CreatePolicyVersion" if replaces else "iam:CreatePolicy"
 
         allowed = await access.identities(request, action, PolicyName=policy.name)
 
-        def store(there: Directory) -> Directory:
-            taken = not replace and policy.name in there.policy_index
-            if taken or action(there) != allowed.action:  # lost a race with another request
+        def store(directory: Directory) -> Directory:
+            taken = not replace and policy.name in directory.policy_index
+            if taken or action(directory) != allowed.action:  # lost a race with another request
                 raise PolicyExists(policy.name)
-            return policy_changes.put_policy(there, policy.name, text)
+            return policy_changes.put_policy(directory, policy.name, text)
 
         await allowed.change(store)
         return models.Policy(name=policy.name, document=json.loads(text))
 
     @router.delete("/policies/{name}", status_code=204)
-    async def delete(request: Request, name: str) -> None:
+    async def delete_policy(request: Request, name: str) -> None:
         allowed = await access.identities(request, "iam:DeletePolicy", PolicyName=name)
         await allowed.change(lambda directory: policy_changes.remove_policy(directory, name))
 
@@ -248,7 +265,7 @@ def _add_policies(router: APIRouter, access: AccessControl) -> None:
 # ---- import from MinIO and RustFS -------------------------------------------------------------------
 def _add_import(router: APIRouter, access: AccessControl) -> None:
     @router.post("/identities/import")
-    async def import_archive(
+    async def import_identities(
         request: Request, root: str = "", dry_run: bool = False, partial: bool = False
     ) -> models.ImportResult:
         """Imports the identities in a MinIO or RustFS export archive (the body) atomically.
@@ -262,7 +279,7 @@ def _add_import(router: APIRouter, access: AccessControl) -> None:
         return _imported(found)
 
     @router.post("/identities/correct")
-    async def correct(
+    async def correct_policies(
         request: Request, root: str = "", dry_run: bool = False
     ) -> models.ImportResult:
         """Reimports the policies in an archive (the body) that an earlier version imported with wrong permissions."""

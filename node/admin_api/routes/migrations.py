@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fastapi import APIRouter, Depends, Request
+from fastapi import APIRouter, Request
 
 from node.admin_api import models
 from node.admin_api.access import AccessControl
@@ -11,49 +11,51 @@ from node.admin_api.services import Services, request_deadline
 
 
 def add_migration_routes(router: APIRouter, services: Services, access: AccessControl) -> None:
-    may_read, starts = access.admin("GetMigration"), access.admin("StartMigration")
+    may_read, may_start = access.require("GetMigration"), access.require("StartMigration")
 
-    @router.get("/migrations", dependencies=[Depends(may_read)])
-    async def list_all(request: Request) -> models.Migrations:
+    @router.get("/migrations", dependencies=may_read)
+    async def list_migrations(request: Request) -> models.Migrations:
         """Lists all migrations with their progress."""
         return models.Migrations(
             migrations=await services.migrations.migrations(deadline=request_deadline(request))
         )
 
-    @router.get("/migrations/sources/{target}", dependencies=[Depends(starts)])
-    async def sources(target: str) -> models.MigrationSources:
+    @router.get("/migrations/sources/{target}", dependencies=may_start)
+    async def list_source_buckets(target: str) -> models.MigrationSources:
         """Lists the buckets at a configured remote target."""
         return models.MigrationSources(buckets=await services.migrations.source_buckets(target))
 
-    @router.post("/migrations/plan", dependencies=[Depends(starts)])
-    async def plan(request: Request, wanted: models.NewMigration) -> models.MigrationPlan:
+    @router.post("/migrations/plan", dependencies=may_start)
+    async def plan_migration(request: Request, wanted: models.NewMigration) -> models.MigrationPlan:
         """Returns which settings a migration would copy or lose, without changing anything."""
         requester = await access.authenticate(request)
         return await services.migrations.plan(
             request.scope, requester.caller, wanted, deadline=request_deadline(request)
         )
 
-    @router.post("/migrations", status_code=201, dependencies=[Depends(starts)])
-    async def begin(request: Request, wanted: models.NewMigration) -> models.Migration:
+    @router.post("/migrations", status_code=201, dependencies=may_start)
+    async def start_migration(request: Request, wanted: models.NewMigration) -> models.Migration:
         """Creates the bucket and starts copying from the source. Clients can use the bucket immediately."""
         requester = await access.authenticate(request)
         return await services.migrations.begin(
             request.scope, requester.caller, wanted, deadline=request_deadline(request)
         )
 
-    @router.get("/migrations/{bucket}", dependencies=[Depends(may_read)])
-    async def one(request: Request, bucket: str) -> models.Migration:
+    @router.get("/migrations/{bucket}", dependencies=may_read)
+    async def get_migration(request: Request, bucket: str) -> models.Migration:
         """Returns a migration's progress and the results of its last tasks."""
         return await services.migrations.migration(bucket, deadline=request_deadline(request))
 
-    @router.post("/migrations/{bucket}/pause", dependencies=[Depends(starts)])
-    async def pause(request: Request, bucket: str, wanted: models.Pause) -> models.Migration:
+    @router.post("/migrations/{bucket}/pause", dependencies=may_start)
+    async def pause_migration(
+        request: Request, bucket: str, wanted: models.Pause
+    ) -> models.Migration:
         """Pauses or resumes a migration on all nodes. The setting survives restarts."""
         return await services.migrations.pause(
             bucket, wanted.paused, deadline=request_deadline(request)
         )
 
-    @router.post("/migrations/{bucket}/tasks/{task}", dependencies=[Depends(starts)])
+    @router.post("/migrations/{bucket}/tasks/{task}", dependencies=may_start)
     async def start_task(
         request: Request, bucket: str, task: str, wanted: MigrationTask | None = None
     ) -> models.Migration:
@@ -68,10 +70,8 @@ def add_migration_routes(router: APIRouter, services: Services, access: AccessCo
             deadline=request_deadline(request),
         )
 
-    @router.post(
-        "/migrations/{bucket}/finish", dependencies=[Depends(access.admin("FinishMigration"))]
-    )
-    async def finish(
+    @router.post("/migrations/{bucket}/finish", dependencies=access.require("FinishMigration"))
+    async def finish_migration(
         request: Request, bucket: str, wanted: models.FinishMigration
     ) -> models.Migration:
         """Finishes a migration. The bucket becomes an ordinary one and no longer reads from the source."""

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 from fastapi import APIRouter, Request
 
 from iam.actions import KNOWN, text_warnings
@@ -12,6 +10,7 @@ from iam.model import iam_arn
 from iam.new_policies import parse_new
 from node.admin_api import models
 from node.admin_api.access import AccessControl
+from node.admin_api.routes.identities import policy_text
 from node.admin_api.services import Services, request_deadline
 
 _BUCKETS = "arn:aws:s3:::"
@@ -19,7 +18,7 @@ _BUCKETS = "arn:aws:s3:::"
 
 def add_policy_tools(router: APIRouter, services: Services, access: AccessControl) -> None:
     @router.get("/policies/words")
-    async def words(request: Request) -> models.PolicyCompletions:
+    async def list_completions(request: Request) -> models.PolicyCompletions:
         """Lists the supported actions and condition keys, and the resources visible to the caller."""
         allowed = await access.identities(request, "iam:ListPolicies")
         requester = await access.authenticate(request)
@@ -40,29 +39,27 @@ def add_policy_tools(router: APIRouter, services: Services, access: AccessContro
         )
 
     @router.post("/policies/check")
-    async def check(request: Request, asked: models.PolicyText) -> models.PolicyWarnings:
+    async def check_policy(request: Request, body: models.PolicyText) -> models.PolicyWarnings:
         """Validates a policy without saving it, and warns about unknown actions."""
         await access.identities(request, "iam:ListPolicies")
-        document = asked.document
-        text = document if isinstance(document, str) else json.dumps(document)
+        text = policy_text(body.document)
         parse_new(text)
         return models.PolicyWarnings(doubts=text_warnings(text))
 
     @router.post("/policies/simulate")
-    async def simulate(request: Request, asked: models.SimulationRequest) -> models.Decisions:
+    async def simulate_policy(request: Request, body: models.SimulationRequest) -> models.Decisions:
         """Simulates the policies of a user, group or role, or a policy document alone."""
         given: dict[str, object] = {
-            "ActionNames": list(asked.actions),
-            "ResourceArns": list(asked.resources or ("*",)),
-            "MaxItems": len(asked.actions) * max(len(asked.resources), 1),
+            "ActionNames": list(body.actions),
+            "ResourceArns": list(body.resources or ("*",)),
+            "MaxItems": len(body.actions) * max(len(body.resources), 1),
         }
-        if asked.document is not None:
-            text = asked.document
-            given["PolicyInputList"] = [text if isinstance(text, str) else json.dumps(text)]
+        if body.document is not None:
+            given["PolicyInputList"] = [policy_text(body.document)]
         action = "iam:SimulateCustomPolicy"
-        if asked.name:
+        if body.name:
             action = "iam:SimulatePrincipalPolicy"
-            given["PolicySourceArn"] = (asked.kind, asked.name)
+            given["PolicySourceArn"] = (body.kind, body.name)
         answer = await access.perform(request, action, given)
         return models.Decisions(
             decisions=tuple(

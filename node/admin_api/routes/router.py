@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from fastapi import APIRouter, Depends, Request
+from fastapi import APIRouter, Request
 
 from iam.model import MasterKey as StoredMasterKey
 from iam.model import canonical_id
@@ -26,13 +26,13 @@ from node.errors import CodedError
 
 PREFIX = "/admin/v1"
 
-_ERROR_RESPONSES: dict[int | str, dict[str, Any]] = {
+ERROR_RESPONSES: dict[int | str, dict[str, Any]] = {
     status: {"model": models.ErrorResponse} for status in (400, 401, 403, 404, 409, 503)
 }
 
 
 def admin_router(services: Services, access: AccessControl) -> APIRouter:
-    router = APIRouter(prefix=PREFIX, responses=_ERROR_RESPONSES)
+    router = APIRouter(prefix=PREFIX, responses=ERROR_RESPONSES)
     _add_cluster(router, services, access)
     _add_recent(router, services, access)
     _add_repair(router, services, access)
@@ -67,13 +67,13 @@ def cluster_status(services: Services) -> models.Cluster:
 
 # ---- the cluster ------------------------------------------------------------------------------------
 def _add_cluster(router: APIRouter, services: Services, access: AccessControl) -> None:
-    @router.get("/cluster", dependencies=[Depends(access.admin("GetCluster"))])
-    async def cluster() -> models.Cluster:
+    @router.get("/cluster", dependencies=access.require("GetCluster"))
+    async def get_cluster() -> models.Cluster:
         """Returns this node's view of nodes, drives, erasure sets, circuit breakers and repair."""
         return cluster_status(services)
 
-    @router.get("/config", dependencies=[Depends(access.admin("GetConfig"))])
-    async def config() -> models.Config:
+    @router.get("/config", dependencies=access.require("GetConfig"))
+    async def get_config() -> models.Config:
         """Returns this node's effective settings and their sources."""
         return models.Config(values=services.view.config())
 
@@ -91,28 +91,25 @@ def active_alerts(services: Services) -> models.Alerts:
 def _add_recent(router: APIRouter, services: Services, access: AccessControl) -> None:
     view = services.view
 
-    @router.get("/alerts", dependencies=[Depends(access.admin("GetCluster"))])
-    async def alerts() -> models.Alerts:
+    @router.get("/alerts", dependencies=access.require("GetCluster"))
+    async def list_alerts() -> models.Alerts:
         """Returns the alerts of alerts.yml, which each node evaluates against its own metrics."""
         return active_alerts(services)
 
-    @router.get("/history", dependencies=[Depends(access.admin("GetCluster"))])
-    async def history(request: Request, node: str = "", hours: bool = False) -> models.History:
+    @router.get("/history", dependencies=access.require("GetCluster"))
+    async def get_history(request: Request, node: str = "", hours: bool = False) -> models.History:
         """Returns requests, errors, latency and throughput for the last 30 minutes, or 12 hours with `hours`."""
         return await view.history(node, coarse=hours, deadline=request_deadline(request))
 
-    @router.get("/logs", dependencies=[Depends(access.admin("GetLogs"))])
-    async def logs(
-        request: Request,
-        node: str = "",
-        after: int | None = None,
-        level: models.LogLevel = "debug",
+    @router.get("/logs", dependencies=access.require("GetLogs"))
+    async def get_logs(
+        request: Request, node: str = "", after: int | None = None, level: models.LogLevel = "debug"
     ) -> models.Log:
         """Returns recent log lines of a node (default: this one) at `level` or above."""
         return await view.log(node, after, level, deadline=request_deadline(request))
 
-    @router.get("/trace", dependencies=[Depends(access.admin("GetTrace"))])
-    async def trace(
+    @router.get("/trace", dependencies=access.require("GetTrace"))
+    async def get_trace(
         request: Request,
         node: str = "",
         after: int | None = None,
@@ -128,38 +125,38 @@ def _add_recent(router: APIRouter, services: Services, access: AccessControl) ->
 def _add_repair(router: APIRouter, services: Services, access: AccessControl) -> None:
     view = services.view
 
-    @router.get("/heal", dependencies=[Depends(access.admin("GetRepair"))])
-    async def heal() -> models.Repair:
+    @router.get("/heal", dependencies=access.require("GetRepair"))
+    async def get_repair() -> models.Repair:
         """Returns the repair backlog and progress."""
         return view.repair()
 
-    @router.post("/heal", dependencies=[Depends(access.admin("PauseRepair"))])
-    async def pause(request: Request, wanted: models.Pause) -> models.Repair:
+    @router.post("/heal", dependencies=access.require("PauseRepair"))
+    async def pause_repair(request: Request, wanted: models.Pause) -> models.Repair:
         """Pauses or resumes repair on all nodes."""
         return await view.pause_repair(wanted.paused, deadline=request_deadline(request))
 
-    @router.get("/heal/census", dependencies=[Depends(access.admin("GetCensus"))])
-    async def census(request: Request) -> models.RedundancyScan:
+    @router.get("/heal/census", dependencies=access.require("GetCensus"))
+    async def run_scan(request: Request) -> models.RedundancyScan:
         """Runs a redundancy scan and waits for it. It reads every catalog, so use POST on large clusters."""
         return await view.census(deadline=request_deadline(request))
 
-    @router.post("/heal/census", dependencies=[Depends(access.admin("StartCensus"))])
-    async def start_census() -> models.RedundancyScan:
+    @router.post("/heal/census", dependencies=access.require("StartCensus"))
+    async def start_scan() -> models.RedundancyScan:
         """Starts a redundancy scan in the background on this node and returns the previous result."""
         return view.start_scan()
 
-    @router.get("/heal/census/progress", dependencies=[Depends(access.admin("GetCensus"))])
-    async def progress() -> models.RedundancyScan:
+    @router.get("/heal/census/progress", dependencies=access.require("GetCensus"))
+    async def get_scan_progress() -> models.RedundancyScan:
         """Returns the progress of this node's redundancy scan and its last result."""
         return view.scan_progress()
 
-    @router.post("/heal/scrub", dependencies=[Depends(access.admin("StartScrub"))])
+    @router.post("/heal/scrub", dependencies=access.require("StartScrub"))
     async def start_scrub(request: Request) -> models.Scrub:
         """Starts a background scrub, which reads all data on all drives and repairs any corruption."""
         return await view.start_scrub(deadline=request_deadline(request))
 
-    @router.get("/heal/scrub", dependencies=[Depends(access.admin("GetScrub"))])
-    async def scrub() -> models.Scrub:
+    @router.get("/heal/scrub", dependencies=access.require("GetScrub"))
+    async def get_scrub() -> models.Scrub:
         """Returns the scrub progress and fault count of each drive."""
         return view.scrub()
 
@@ -167,15 +164,13 @@ def _add_repair(router: APIRouter, services: Services, access: AccessControl) ->
 def _add_replication(router: APIRouter, services: Services, access: AccessControl) -> None:
     view = services.view
 
-    @router.get("/replication/{bucket}", dependencies=[Depends(access.admin("GetReplication"))])
-    async def replication(request: Request, bucket: str) -> models.Replication:
+    @router.get("/replication/{bucket}", dependencies=access.require("GetReplication"))
+    async def get_replication(request: Request, bucket: str) -> models.Replication:
         """Returns a bucket's replication backlog and resync progress."""
         return await view.replication(bucket, deadline=request_deadline(request))
 
-    @router.post(
-        "/replication/{bucket}/resync", dependencies=[Depends(access.admin("StartResync"))]
-    )
-    async def resync(request: Request, bucket: str) -> models.Replication:
+    @router.post("/replication/{bucket}/resync", dependencies=access.require("StartResync"))
+    async def start_resync(request: Request, bucket: str) -> models.Replication:
         """Starts replicating all matching versions that the destinations are missing. Does not wait for it."""
         await view.replication(bucket, deadline=request_deadline(request))  # fails without rules
         await services.store.resync(bucket, deadline=request_deadline(request))
@@ -185,38 +180,29 @@ def _add_replication(router: APIRouter, services: Services, access: AccessContro
 def _add_locks_and_drives(router: APIRouter, services: Services, access: AccessControl) -> None:
     view = services.view
 
-    @router.get("/locks", dependencies=[Depends(access.admin("ListLocks"))])
-    async def locks(after: str = "") -> models.Locks:
+    @router.get("/locks", dependencies=access.require("ListLocks"))
+    async def list_locks(after: str = "") -> models.Locks:
         """Lists this node's lock table by name. To get the next page, pass the last name as `after`."""
         return models.Locks(locks=view.locks(after))
 
-    async def release(request: Request, resource: str) -> None:
+    @router.delete("/locks", status_code=204, dependencies=access.require("ReleaseLock"))
+    async def delete_lock(request: Request, resource: str) -> None:
+        """Force-releases a lock. This cannot corrupt data, because commits do not rely on locks."""
         if not await view.release_lock(resource, deadline=request_deadline(request)):
             raise CodedError("NoSuchLock", f"no lock is held on {resource}")
 
-    @router.delete("/locks", status_code=204, dependencies=[Depends(access.admin("ReleaseLock"))])
-    async def delete_lock(request: Request, resource: str) -> None:
-        """Force-releases a lock. This cannot corrupt data, because commits do not rely on locks."""
-        await release(request, resource)
-
-    @router.post(
-        "/locks/release", status_code=204, dependencies=[Depends(access.admin("ReleaseLock"))]
-    )
+    @router.post("/locks/release", status_code=204, dependencies=access.require("ReleaseLock"))
     async def release_lock(request: Request, wanted: models.ResourceToRelease) -> None:
         """Force-releases the lock named in the body."""
-        await release(request, wanted.resource)
+        await delete_lock(request, wanted.resource)
 
-    @router.post(
-        "/drives/accept", status_code=204, dependencies=[Depends(access.admin("AcceptDrive"))]
-    )
-    async def accept(request: Request, wanted: models.DriveToAccept) -> None:
+    @router.post("/drives/accept", status_code=204, dependencies=access.require("AcceptDrive"))
+    async def accept_drive(request: Request, wanted: models.DriveToAccept) -> None:
         """Accepts an empty directory as a drive and starts rebuilding it."""
         await view.accept_drive(wanted.node, wanted.path, deadline=request_deadline(request))
 
-    @router.post(
-        "/drives/rebuild", status_code=204, dependencies=[Depends(access.admin("RebuildDrive"))]
-    )
-    async def rebuild(request: Request, wanted: models.DriveToAccept) -> None:
+    @router.post("/drives/rebuild", status_code=204, dependencies=access.require("RebuildDrive"))
+    async def rebuild_drive(request: Request, wanted: models.DriveToAccept) -> None:
         """Rebuilds a drive whose catalog is corrupt or missing. Its old contents are moved aside."""
         await view.accept_drive(
             wanted.node, wanted.path, rebuild=True, deadline=request_deadline(request)
@@ -226,26 +212,26 @@ def _add_locks_and_drives(router: APIRouter, services: Services, access: AccessC
 def _add_pools(router: APIRouter, services: Services, access: AccessControl) -> None:
     view = services.view
 
-    @router.get("/pools", dependencies=[Depends(access.admin("ListPools"))])
-    async def pools() -> models.Pools:
+    @router.get("/pools", dependencies=access.require("ListPools"))
+    async def list_pools() -> models.Pools:
         """Lists pools with their capacity and share of objects, and the progress of any pool change."""
         return view.pools()
 
-    @router.post("/pools", dependencies=[Depends(access.admin("AddPool"))])
-    async def add(request: Request, wanted: models.NewPool) -> models.Pools:
+    @router.post("/pools", dependencies=access.require("AddPool"))
+    async def add_pool(request: Request, wanted: models.NewPool) -> models.Pools:
         """Adds the first configured pool that is not yet in the cluster. Objects are rebalanced in the background."""
         return await view.add_pool(wanted.parity, deadline=request_deadline(request))
 
-    @router.post("/pools/{number}/drain", dependencies=[Depends(access.admin("DrainPool"))])
-    async def drain(
+    @router.post("/pools/{number}/drain", dependencies=access.require("DrainPool"))
+    async def drain_pool(
         request: Request, number: int, wanted: models.PoolToDrain | None = None
     ) -> models.Pools:
         """Moves all objects of a pool to the other pools."""
         force = wanted is not None and wanted.force
         return await view.drain_pool(number, force=force, deadline=request_deadline(request))
 
-    @router.delete("/pools/{number}", dependencies=[Depends(access.admin("RemovePool"))])
-    async def remove(request: Request, number: int) -> models.Pools:
+    @router.delete("/pools/{number}", dependencies=access.require("RemovePool"))
+    async def remove_pool(request: Request, number: int) -> models.Pools:
         """Removes a drained, empty pool."""
         return await view.remove_pool(number, deadline=request_deadline(request))
 
@@ -253,34 +239,32 @@ def _add_pools(router: APIRouter, services: Services, access: AccessControl) -> 
 def _add_nodes(router: APIRouter, services: Services, access: AccessControl) -> None:
     view = services.view
 
-    @router.get("/nodes/standing", dependencies=[Depends(access.admin("GetStanding"))])
-    async def standing(request: Request, node: str) -> models.NodeReadiness:
+    @router.get("/nodes/standing", dependencies=access.require("GetStanding"))
+    async def get_readiness(request: Request, node: str) -> models.NodeReadiness:
         """Returns a node's incarnation and whether it accepts writes, as reported by that node."""
         return await view.readiness(node, deadline=request_deadline(request))
 
-    @router.get("/nodes/diagnosis", dependencies=[Depends(access.admin("GetDiagnosis"))])
-    async def diagnosis(request: Request, node: str) -> models.SupportBundle:
+    @router.get("/nodes/diagnosis", dependencies=access.require("GetDiagnosis"))
+    async def get_support_bundle(request: Request, node: str) -> models.SupportBundle:
         """Returns a node's support bundle, with secrets redacted."""
         return await view.diagnosis(node, deadline=request_deadline(request))
 
-    @router.post(
-        "/nodes/restart", status_code=202, dependencies=[Depends(access.admin("RestartNode"))]
-    )
-    async def restart(request: Request, wanted: models.NodeToStop) -> models.NodeReadiness:
+    @router.post("/nodes/restart", status_code=202, dependencies=access.require("RestartNode"))
+    async def restart_node(request: Request, wanted: models.NodeToStop) -> models.NodeReadiness:
         """Restarts a node gracefully. It has restarted when its incarnation differs from the one returned."""
         return await view.stop_node(
             wanted.node, restart=True, force=wanted.force, deadline=request_deadline(request)
         )
 
-    @router.post("/nodes/stop", status_code=202, dependencies=[Depends(access.admin("StopNode"))])
-    async def stop(request: Request, wanted: models.NodeToStop) -> models.NodeReadiness:
+    @router.post("/nodes/stop", status_code=202, dependencies=access.require("StopNode"))
+    async def stop_node(request: Request, wanted: models.NodeToStop) -> models.NodeReadiness:
         """Stops a node gracefully, as SIGTERM does, with exit code 0."""
         return await view.stop_node(
             wanted.node, restart=False, force=wanted.force, deadline=request_deadline(request)
         )
 
-    @router.post("/nodes/replace", dependencies=[Depends(access.admin("ReplaceNode"))])
-    async def replace(request: Request, wanted: models.NodeToReplace) -> models.Pools:
+    @router.post("/nodes/replace", dependencies=access.require("ReplaceNode"))
+    async def replace_node(request: Request, wanted: models.NodeToReplace) -> models.Pools:
         """Assigns the slots of an offline node to a new node and starts rebuilding its drives."""
         return await view.replace_node(wanted.old, wanted.new, deadline=request_deadline(request))
 
@@ -288,58 +272,52 @@ def _add_nodes(router: APIRouter, services: Services, access: AccessControl) -> 
 # ---- master keys and accounts ---------------------------------------------------------------------
 def _add_master_keys(router: APIRouter, services: Services, access: AccessControl) -> None:
 
-    def shown(key: StoredMasterKey) -> models.MasterKey:
+    def to_model(key: StoredMasterKey) -> models.MasterKey:
         return models.MasterKey(name=key.name, versions=len(key.versions))
 
-    @router.get("/master-keys", dependencies=[Depends(access.admin("kms:ListKeys"))])
-    async def master_keys(request: Request) -> models.MasterKeys:
+    @router.get("/master-keys", dependencies=access.require("kms:ListKeys"))
+    async def list_master_keys(request: Request) -> models.MasterKeys:
         directory = await services.identity.directory(deadline=request_deadline(request))
-        return models.MasterKeys(master_keys=tuple(map(shown, directory.master_keys)))
+        return models.MasterKeys(master_keys=tuple(map(to_model, directory.master_keys)))
 
-    @router.post(
-        "/master-keys", status_code=201, dependencies=[Depends(access.admin("kms:CreateKey"))]
-    )
-    async def create(request: Request, new: models.MasterKey) -> models.MasterKey:
+    @router.post("/master-keys", status_code=201, dependencies=access.require("kms:CreateKey"))
+    async def create_master_key(request: Request, new: models.MasterKey) -> models.MasterKey:
         """Creates a master key. An existing key of the same name is left unchanged."""
-        return shown(
-            await services.identity.changes.create_master_key(
-                new.name, deadline=request_deadline(request)
-            )
-        )
+        changes, deadline = services.identity.changes, request_deadline(request)
+        return to_model(await changes.create_master_key(new.name, deadline=deadline))
 
-    @router.post(
-        "/master-keys/rotate", dependencies=[Depends(access.admin("kms:RotateKeyOnDemand"))]
-    )
-    async def rotate(request: Request, wanted: models.MasterKey) -> models.MasterKey:
+    @router.post("/master-keys/rotate", dependencies=access.require("kms:RotateKeyOnDemand"))
+    async def rotate_master_key(request: Request, wanted: models.MasterKey) -> models.MasterKey:
         """Adds a key version for new objects. Existing objects remain readable."""
-        return shown(
-            await services.identity.changes.rotate_master_key(
-                wanted.name, deadline=request_deadline(request)
-            )
-        )
+        changes, deadline = services.identity.changes, request_deadline(request)
+        return to_model(await changes.rotate_master_key(wanted.name, deadline=deadline))
 
-    @router.get("/master-keys/vault", dependencies=[Depends(access.admin("kms:ListKeys"))])
-    async def vault_keys() -> models.VaultKeys:
+    @router.get("/master-keys/vault", dependencies=access.require("kms:ListKeys"))
+    async def list_vault_keys() -> models.VaultKeys:
         """Lists the keys of Vault's transit engine."""
         return await services.view.vault_keys()
 
-    @router.post("/master-keys/usage", dependencies=[Depends(access.admin("kms:DescribeKey"))])
-    async def usage(request: Request, wanted: models.KeyScanRequest) -> models.KeyScanResult:
+    @router.post("/master-keys/usage", dependencies=access.require("kms:DescribeKey"))
+    async def count_key_usage(
+        request: Request, wanted: models.KeyScanRequest
+    ) -> models.KeyScanResult:
         """Counts the next objects under a Vault key by key version. Repeat it until `next` is null."""
         return await services.view.key_step(
             wanted, rewrap=False, deadline=request_deadline(request)
         )
 
-    @router.post("/master-keys/rewrap", dependencies=[Depends(access.admin("kms:ReEncryptFrom"))])
-    async def rewrap(request: Request, wanted: models.KeyScanRequest) -> models.KeyScanResult:
+    @router.post("/master-keys/rewrap", dependencies=access.require("kms:ReEncryptFrom"))
+    async def rewrap_objects(
+        request: Request, wanted: models.KeyScanRequest
+    ) -> models.KeyScanResult:
         """Rewraps the next objects with the newest version of a Vault key. Repeat it until `next` is null."""
         return await services.view.key_step(wanted, rewrap=True, deadline=request_deadline(request))
 
 
 def _add_accounts(router: APIRouter, services: Services, access: AccessControl) -> None:
 
-    @router.get("/accounts", dependencies=[Depends(access.admin("organizations:ListAccounts"))])
-    async def accounts(request: Request, after: str = "") -> models.Accounts:
+    @router.get("/accounts", dependencies=access.require("organizations:ListAccounts"))
+    async def list_accounts(request: Request, after: str = "") -> models.Accounts:
         """Lists accounts by name, except the default account."""
         directory = await services.identity.directory(deadline=request_deadline(request))
         return models.Accounts(
@@ -356,11 +334,9 @@ def _add_accounts(router: APIRouter, services: Services, access: AccessControl) 
         )
 
     @router.post(
-        "/accounts",
-        status_code=201,
-        dependencies=[Depends(access.admin("organizations:CreateAccount"))],
+        "/accounts", status_code=201, dependencies=access.require("organizations:CreateAccount")
     )
-    async def create(request: Request, new: models.NewAccount) -> models.AccountKey:
+    async def create_account(request: Request, new: models.NewAccount) -> models.AccountKey:
         """Creates an account with an access key that has full access to it. The secret is returned only once."""
         made = await services.identity.changes.create_account(
             new.name, deadline=request_deadline(request)
@@ -377,8 +353,8 @@ def _add_accounts(router: APIRouter, services: Services, access: AccessControl) 
     @router.delete(
         "/accounts/{name}",
         status_code=204,
-        dependencies=[Depends(access.admin("organizations:CloseAccount"))],
+        dependencies=access.require("organizations:CloseAccount"),
     )
-    async def delete(request: Request, name: str) -> None:
+    async def delete_account(request: Request, name: str) -> None:
         """Deletes an account and its keys. Its buckets remain accessible to root, and to the account if recreated."""
         await services.identity.changes.delete_account(name, deadline=request_deadline(request))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
+from collections.abc import Awaitable, Callable
 
 from fastapi import Request
 from fastapi.responses import Response
@@ -26,70 +26,17 @@ NAVIGATION = (
 )  # fmt: skip
 _REPLICATED = 20  # buckets shown; each needs its own status query
 
+May = Callable[[str], bool]  # whether the user is allowed an admin action
+Values = dict[str, object]  # template variables
+LoadValues = Callable[[Services, Request, May], Awaitable[Values]]
+
 
 def add_pages(router: PageRouter, pages: Pages) -> None:
-    _add_health(router, pages)
-    _add_alerts(router, pages)
-    _add_metrics_and_logs(router, pages)
-    _add_migrations(router, pages)
-    _add_locks(router, pages)
-
-
-def _add_health(router: PageRouter, pages: Pages) -> None:
+    _add_live_page(router, pages, "cluster", "GetCluster", _health_values)
+    _add_live_page(router, pages, "alerts", "GetCluster", _alert_values)
+    _add_live_page(router, pages, "migrations", "GetMigration", _migration_values)
+    _add_live_page(router, pages, "locks", "ListLocks", _lock_values)
     access, services = pages.access, pages.services
-
-    async def rendered(request: Request, template: str) -> Response:
-        requester = await access.admin("GetCluster")(request)
-        status = cluster_status(services)
-
-        def may(action: str) -> bool:
-            return access.may(request, requester, f"admin:{action}")
-
-        return pages.render(
-            request,
-            template,
-            requester,
-            status=status,
-            alerts=services.view.alerts(),
-            summary=health_summary.summarize(status),
-            stale_s=health_summary.STALE_S,
-            may=may,
-            as_of=format_utc_time(services.clock.now()),
-        )
-
-    @router.page("/cluster")
-    async def cluster(request: Request) -> Response:
-        return await rendered(request, "cluster.html")
-
-    @router.page("/cluster/part")
-    async def part(request: Request) -> Response:
-        """Renders the fragment that the page reloads every two seconds."""
-        return await rendered(request, "_cluster.html")
-
-
-def _add_alerts(router: PageRouter, pages: Pages) -> None:
-    access, services = pages.access, pages.services
-
-    async def rendered(request: Request, template: str) -> Response:
-        requester = await access.admin("GetCluster")(request)
-        found = active_alerts(services)
-        nodes = len(services.view.cluster().nodes)
-        return pages.render(
-            request,
-            template,
-            requester,
-            found=found,
-            nodes=nodes,
-            render_markdown=runbooks.render_markdown,
-        )
-
-    @router.page("/alerts")
-    async def alerts(request: Request) -> Response:
-        return await rendered(request, "alerts.html")
-
-    @router.page("/alerts/part")
-    async def part(request: Request) -> Response:
-        return await rendered(request, "_alerts.html")
 
     @router.page("/manual/{page}")
     async def manual(request: Request, page: str) -> Response:
@@ -100,31 +47,79 @@ def _add_alerts(router: PageRouter, pages: Pages) -> None:
             raise CodedError("NoSuchPage", "Manual page not found.")
         return pages.render(request, "manual.html", requester, text=text, title=page.capitalize())
 
-
-def _add_metrics_and_logs(router: PageRouter, pages: Pages) -> None:
-    access, services = pages.access, pages.services
-
-    def nodes() -> tuple[models.Node, ...]:
-        return services.view.cluster().nodes
-
     @router.page("/load")
-    async def load(request: Request, node: str = "", hours: bool = False) -> Response:
+    async def metrics(request: Request, node: str = "", hours: bool = False) -> Response:
         """Renders the metrics page. Its script draws the charts from /admin/v1/history."""
         requester = await access.admin("GetCluster")(request)
-        return pages.render(
-            request, "load.html", requester, nodes=nodes(), chosen=node, hours=hours
-        )
+        nodes = services.view.cluster().nodes
+        return pages.render(request, "load.html", requester, nodes=nodes, chosen=node, hours=hours)
 
     @router.page("/logs")
     async def logs(request: Request, view: str = "log") -> Response:
         """Renders the log viewer. Its script polls every node for new log lines or requests."""
         requests = view == "requests"
         requester = await access.admin("GetTrace" if requests else "GetLogs")(request)
-        return pages.render(request, "logs.html", requester, nodes=nodes(), requests=requests)
+        nodes = services.view.cluster().nodes
+        return pages.render(request, "logs.html", requester, nodes=nodes, requests=requests)
 
 
-# ---- migration and replication -------------------------------------------------------------------------
-async def _replicated(services: Services, deadline: float) -> tuple[list[Any], int]:
+def _add_live_page(
+    router: PageRouter, pages: Pages, name: str, action: str, load_values: LoadValues
+) -> None:
+    """Adds the page /NAME, and the fragment /NAME/part that it reloads every two seconds.
+
+    Both require the admin action `action`. Their templates can test other admin actions with `may`.
+    """
+
+    async def render(request: Request, template: str) -> Response:
+        requester = await pages.access.admin(action)(request)
+
+        def may(other: str) -> bool:
+            return pages.access.may(request, requester, f"admin:{other}")
+
+        values = await load_values(pages.services, request, may)
+        return pages.render(request, template, requester, may=may, **values)
+
+    @router.page(f"/{name}")
+    async def page(request: Request) -> Response:
+        return await render(request, f"{name}.html")
+
+    @router.page(f"/{name}/part")
+    async def fragment(request: Request) -> Response:
+        return await render(request, f"_{name}.html")
+
+
+async def _health_values(services: Services, request: Request, may: May) -> Values:
+    status = cluster_status(services)
+    return {
+        "status": status,
+        "alerts": services.view.alerts(),
+        "summary": health_summary.summarize(status),
+        "stale_s": health_summary.STALE_S,
+        "as_of": format_utc_time(services.clock.now()),
+    }
+
+
+async def _alert_values(services: Services, request: Request, may: May) -> Values:
+    return {
+        "found": active_alerts(services),
+        "nodes": len(services.view.cluster().nodes),
+        "render_markdown": runbooks.render_markdown,
+    }
+
+
+async def _lock_values(services: Services, request: Request, may: May) -> Values:
+    return {"locks": services.view.locks(), "may_release": may("ReleaseLock")}
+
+
+async def _migration_values(services: Services, request: Request, may: May) -> Values:
+    deadline = request_deadline(request)
+    replicated, more = await _replicated(services, deadline) if may("GetReplication") else ([], 0)
+    migrations = await services.migrations.migrations(deadline=deadline)
+    return {"migrations": migrations, "replicated": replicated, "more": more}
+
+
+async def _replicated(services: Services, deadline: float) -> tuple[list[models.Replication], int]:
     """Returns the status of the first replicated buckets, and the number of buckets omitted."""
     every = await services.store.list_buckets(deadline=deadline)
     names = sorted(info.name for info in every if REPLICATION in info.settings)
@@ -141,50 +136,3 @@ async def _replicated(services: Services, deadline: float) -> tuple[list[Any], i
             raise each
         statuses.append(each)
     return statuses, len(names) - len(shown)
-
-
-def _add_migrations(router: PageRouter, pages: Pages) -> None:
-    access, services = pages.access, pages.services
-
-    async def rendered(request: Request, template: str) -> Response:
-        requester = await access.admin("GetMigration")(request)
-        deadline = request_deadline(request)
-        sees = access.may(request, requester, "admin:GetReplication")
-        replicated, more = await _replicated(services, deadline) if sees else ([], 0)
-        return pages.render(
-            request,
-            template,
-            requester,
-            migrations=await services.migrations.migrations(deadline=deadline),
-            replicated=replicated,
-            more=more,
-            may_steer=access.may(request, requester, "admin:StartMigration"),
-            may_finish=access.may(request, requester, "admin:FinishMigration"),
-            may_resync=access.may(request, requester, "admin:StartResync"),
-        )
-
-    @router.page("/migrations")
-    async def migrations(request: Request) -> Response:
-        return await rendered(request, "migrations.html")
-
-    @router.page("/migrations/part")
-    async def part(request: Request) -> Response:
-        return await rendered(request, "_migrations.html")
-
-
-def _add_locks(router: PageRouter, pages: Pages) -> None:
-    access, services = pages.access, pages.services
-
-    async def rendered(request: Request, template: str) -> Response:
-        requester = await access.admin("ListLocks")(request)
-        may_release = access.may(request, requester, "admin:ReleaseLock")
-        locks = services.view.locks()
-        return pages.render(request, template, requester, locks=locks, may_release=may_release)
-
-    @router.page("/locks")
-    async def locks(request: Request) -> Response:
-        return await rendered(request, "locks.html")
-
-    @router.page("/locks/part")
-    async def part(request: Request) -> Response:
-        return await rendered(request, "_locks.html")

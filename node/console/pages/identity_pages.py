@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from typing import Any
 
 from fastapi import Request
 from fastapi.responses import Response
@@ -36,15 +35,6 @@ _TEMPLATE = {
 }
 
 
-def add_pages(router: PageRouter, pages: Pages) -> None:
-    _add_users(router, pages)
-    _add_groups(router, pages)
-    _add_roles(router, pages)
-    _add_policies(router, pages)
-    _add_accounts(router, pages)
-    add_openid_pages(router, pages)
-
-
 def _policy_names(allowed: AuthorizedDirectory) -> list[str]:
     """Returns the names of the attachable policies, if the requester may list them."""
     return sorted(allowed.directory.policy_index) if allowed.may("iam:ListPolicies") else []
@@ -57,10 +47,33 @@ def _inline_documents(allowed: AuthorizedDirectory, kind: str, holder: Holder) -
     return {policy.name: json.loads(policy.document) for policy in holder.inline}
 
 
-# ---- users and groups -------------------------------------------------------------------------------
-def _add_users(router: PageRouter, pages: Pages) -> None:
-    access, services = pages.access, pages.services
+def _trusts(allowed: AuthorizedDirectory) -> list[tuple[str, str]]:
+    """Returns trust policy templates as (title, JSON): one for this account and one per identity provider."""
+    account = allowed.directory.account
 
+    def format_trust(principal: dict[str, str], action: str, **more: object) -> str:
+        statement = {"Effect": "Allow", "Principal": principal, "Action": action, **more}
+        return json.dumps({"Version": "2012-10-17", "Statement": [statement]}, indent=2)
+
+    found = [
+        ("This account", format_trust({"AWS": f"arn:aws:iam::{account}:root"}, "sts:AssumeRole"))
+    ]
+    if allowed.may("iam:ListOpenIDConnectProviders"):
+        for each in allowed.directory.providers:
+            arn = f"arn:aws:iam::{account}:oidc-provider/{each.name}"
+            audience = {"StringEquals": {f"{each.name}:aud": list(each.clients)}}
+            trust = format_trust(
+                {"Federated": arn}, "sts:AssumeRoleWithWebIdentity", Condition=audience
+            )
+            found.append((f"Web identity: {each.name}", trust))
+    return found
+
+
+def add_pages(router: PageRouter, pages: Pages) -> None:
+    access, services = pages.access, pages.services
+    add_openid_pages(router, pages)
+
+    # ---- users ----
     @router.page("/users")
     async def users(request: Request) -> Response:
         requester = await access.authenticate(request)
@@ -74,11 +87,10 @@ def _add_users(router: PageRouter, pages: Pages) -> None:
         directory = allowed.directory
         if name not in directory.user_index:
             raise NoSuchUser(name)
-        keys: Any = None
+        keys = None
         if allowed.may("iam:ListAccessKeys", UserName=name):
-            keys = (
-                await access_key_models(allowed, services, name, deadline=request_deadline(request))
-            ).keys
+            deadline = request_deadline(request)
+            keys = (await access_key_models(allowed, services, name, deadline=deadline)).keys
         groups = sorted(directory.group_index) if allowed.may("iam:ListGroups") else []
         return pages.render(
             request,
@@ -91,10 +103,7 @@ def _add_users(router: PageRouter, pages: Pages) -> None:
             groups=groups,
         )
 
-
-def _add_groups(router: PageRouter, pages: Pages) -> None:
-    access = pages.access
-
+    # ---- groups ----
     @router.page("/groups")
     async def groups(request: Request) -> Response:
         requester = await access.authenticate(request)
@@ -122,11 +131,7 @@ def _add_groups(router: PageRouter, pages: Pages) -> None:
             policies=_policy_names(allowed),
         )
 
-
-# ---- roles ------------------------------------------------------------------------------------------
-def _add_roles(router: PageRouter, pages: Pages) -> None:
-    access = pages.access
-
+    # ---- roles ----
     @router.page("/roles")
     async def roles(request: Request) -> Response:
         requester = await access.authenticate(request)
@@ -156,32 +161,7 @@ def _add_roles(router: PageRouter, pages: Pages) -> None:
             policies=_policy_names(allowed),
         )
 
-
-def _trusts(allowed: AuthorizedDirectory) -> list[tuple[str, str]]:
-    """Returns trust policy templates as (title, JSON): one for this account and one per identity provider."""
-    account = allowed.directory.account
-
-    def written(principal: dict[str, str], action: str, **more: Any) -> str:
-        statement = {"Effect": "Allow", "Principal": principal, "Action": action, **more}
-        return json.dumps({"Version": "2012-10-17", "Statement": [statement]}, indent=2)
-
-    found = [
-        ("This account",
-         written({"AWS": f"arn:aws:iam::{account}:root"}, "sts:AssumeRole")),
-    ]  # fmt: skip
-    if allowed.may("iam:ListOpenIDConnectProviders"):
-        for each in allowed.directory.providers:
-            arn = f"arn:aws:iam::{account}:oidc-provider/{each.name}"
-            meant = {"StringEquals": {f"{each.name}:aud": list(each.clients)}}
-            trust = written({"Federated": arn}, "sts:AssumeRoleWithWebIdentity", Condition=meant)
-            found.append((f"Web identity: {each.name}", trust))
-    return found
-
-
-# ---- policies ---------------------------------------------------------------------------------------
-def _add_policies(router: PageRouter, pages: Pages) -> None:
-    access = pages.access
-
+    # ---- policies ----
     @router.page("/policies")
     async def policies(request: Request) -> Response:
         requester = await access.authenticate(request)
@@ -212,11 +192,7 @@ def _add_policies(router: PageRouter, pages: Pages) -> None:
             users=sorted(allowed.directory.user_index) if allowed.may("iam:ListUsers") else [],
         )
 
-
-# ---- accounts ---------------------------------------------------------------------------------------
-def _add_accounts(router: PageRouter, pages: Pages) -> None:
-    access, services = pages.access, pages.services
-
+    # ---- accounts ----
     @router.page("/accounts")
     async def accounts(request: Request) -> Response:
         requester = await access.admin("organizations:ListAccounts")(request)

@@ -36,7 +36,7 @@ def add_openid_pages(router: PageRouter, pages: Pages) -> None:
     pages.login_options += [(f"Log in with {name}", f"{_PATH}/{name}") for name in flow.names]
 
     @router.page(f"{_PATH}/{{name}}")
-    async def begin(request: Request, name: str, next: str = "/") -> Response:
+    async def start_login(request: Request, name: str, next: str = "/") -> Response:
         """Redirects to the provider. `next` is the console page to open after login."""
         begun = await flow.begin(
             name,
@@ -50,7 +50,7 @@ def add_openid_pages(router: PageRouter, pages: Pages) -> None:
         return response
 
     @router.page(f"{_PATH}/{{name}}/back")
-    async def end(request: Request, name: str) -> Response:
+    async def finish_login(request: Request, name: str) -> Response:
         """Handles the provider's callback and starts the session."""
         proof = await _complete_login(request, services, access, flow, name)
         credential, token = await _role(request, services, proof)

@@ -22,7 +22,7 @@ export async function remove(bucket, entries, again, { purge = false } = {}) {
     const live = entries.filter((each) => !each.gone);
     const purged = purge ? await versionsOfDeleted(bucket, entries) : [];
     if (!live.length && !purged.length) throw new ApiError("The selected objects are no longer deleted, or their versions are already gone.");
-    if (!(await confirmed(entries, live, purged))) return false;
+    if (!(await confirmDeletion(entries, live, purged))) return false;
     // Delete markers go last: if a locked version stops the purge, the object must not reappear.
     await work.delete(purged.filter((each) => !each.gone));
     await work.delete(purged.filter((each) => each.gone));
@@ -70,7 +70,7 @@ async function versionsOfDeleted(bucket, entries) {
   return found;
 }
 
-function confirmed(entries, live, purged) {
+function confirmDeletion(entries, live, purged) {
   const what = entries.length === 1 ? entries[0].name : `${count(entries.length)} items`;
   if (!purged.length) {
     const folders = live.some((each) => each.folder) ? "Folders are deleted with all their objects. " : "";

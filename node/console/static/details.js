@@ -79,17 +79,17 @@ async function draw(object, inside) {
     bar,
     await preview(object, head["content-type"] ?? "", size) ?? "",
     h("dl", { class: "facts" }, properties.flatMap(([what, value]) => [h("dt", {}, what), h("dd", {}, value)])),
-    part("Metadata", () => metadata(object, head)),
-    part("Tags", () => tags(object)),
-    part("Retention and legal hold", () => objectLock(object)),
-    part("Versions", () => versions(object)),
+    lazySection("Metadata", () => metadata(object, head)),
+    lazySection("Tags", () => tags(object)),
+    lazySection("Retention and legal hold", () => objectLock(object)),
+    lazySection("Versions", () => versions(object)),
   );
 }
 
 const unreadable = (error) => h("p", { class: "bad" }, `This could not be read: ${error.message}`);
 
 /** Returns a collapsible section that loads its content when it is opened. */
-function part(title, read) {
+function lazySection(title, read) {
   const place = h("div", {});
   const shown = h("details", {}, h("summary", {}, title), place);
   shown.addEventListener("toggle", async () => {
@@ -159,7 +159,7 @@ function share({ bucket, key, name }) {
 
 // ---- metadata and tags: key-value pairs ----------- -----------------------------------------------------------------
 /** Returns {element, read}. `read` returns a Map, or null if the user changed nothing. `fold` normalizes names. */
-function pairs(given, what, fold = (name) => name) {
+function pairEditor(given, what, fold = (name) => name) {
   const rows = h("div", { class: "pairs" });
   const add = (...texts) => {
     const inputs = ["Key", "Value"].map((label, at) => h("input", { "aria-label": `${label} of the ${what}`, placeholder: label, value: texts[at], autocomplete: "off" }));
@@ -208,7 +208,7 @@ function metadata(object, head) {
   const stored = new Map(Object.entries(head).filter(([name]) => name.startsWith("x-amz-meta-")).map(([name, value]) => [name.slice(11), value]));
   const type = h("input", { value: head["content-type"] ?? "", autocomplete: "off" });
   const typedType = tracked(type, null);
-  const edited = pairs([...stored], "metadata entry", (name) => name.toLowerCase());
+  const edited = pairEditor([...stored], "metadata entry", (name) => name.toLowerCase());
   const save = async () => {
     const wanted = edited.read() ?? stored;
     if (wanted === stored && typedType() === null) return unchanged();
@@ -226,7 +226,7 @@ async function tags(object) {
   const { bucket, key } = object;
   const read = async () => all((await s3(bucket, "GetObjectTagging", { key })).TagSet?.[0], "Tag").map((tag) => [one(tag, "Key"), one(tag, "Value")]);
   const given = await read();
-  const edited = pairs(given, "tag");
+  const edited = pairEditor(given, "tag");
   const save = async () => {
     const wanted = edited.read();
     if (!wanted) return unchanged();

@@ -10,7 +10,7 @@ export function autoRefresh(element, read, everyMs = 2000) {
   const age = h("p", { class: "problem", role: "status", hidden: true });
   element.before(age);
 
-  async function once() {
+  async function refreshNow() {
     clearTimeout(timer);
     if (ended || reading) return;
     if (!document.hidden) {
@@ -27,12 +27,12 @@ export function autoRefresh(element, read, everyMs = 2000) {
       }
       reading = false;
     }
-    timer = setTimeout(once, everyMs);
+    timer = setTimeout(refreshNow, everyMs);
   }
 
-  element.addEventListener("refresh", once);
-  document.addEventListener("visibilitychange", once);
-  timer = setTimeout(once, everyMs);
+  element.addEventListener("refresh", refreshNow);
+  document.addEventListener("visibilitychange", refreshNow);
+  timer = setTimeout(refreshNow, everyMs);
   return () => {
     ended = true;
     clearTimeout(timer);

@@ -114,7 +114,7 @@ async function read() {
   if (mine === round) timer = setTimeout(read, POLL_INTERVAL_MS);
 }
 
-function begin() {
+function restartPolling() {
   round += 1;
   clearTimeout(timer);
   const chosen = wanted.elements.node.value;
@@ -124,7 +124,7 @@ function begin() {
 }
 
 wanted.addEventListener("submit", (event) => event.preventDefault());
-wanted.addEventListener("change", (event) => event.target.name !== "text" && begin());
+wanted.addEventListener("change", (event) => event.target.name !== "text" && restartPolling());
 wanted.elements.text.addEventListener("input", filter);
 pause.addEventListener("click", () => {
   const paused = pause.getAttribute("aria-pressed") !== "true";
@@ -135,4 +135,4 @@ const given = new URLSearchParams(location.search);
 for (const name of ["node", "text", "level", "which"]) {
   if (given.has(name) && wanted.elements[name]) wanted.elements[name].value = given.get(name);
 }
-begin();
+restartPolling();

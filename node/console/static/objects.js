@@ -36,7 +36,7 @@ const urlOf = (change) => {
   return address(`/buckets/${encodeURIComponent(bucket)}`, { ...wanted, deleted: wanted.deleted && "1" });
 };
 
-function go(change, { replace = false } = {}) {
+function navigate(change, { replace = false } = {}) {
   history[replace ? "replaceState" : "pushState"](null, "", urlOf(change));
   applyUrl();
 }
@@ -92,14 +92,14 @@ async function reload(first) {
   reading = null;
   [entries, next, failure, chosen, lastChosen] = [[], null, null, new Map(), -1];
   if (first && !view.deleted && !view.begin) entries = fromListing(first);
-  else await more(true);
+  else await loadNextPage(true);
   updateList();
 }
 
 /** A policy may allow listing below some prefix only, and S3 does not report which. */
 const asksForFolder = () => failure?.code === "AccessDenied" && !entries.length && !view.deleted;
 
-async function more(begins = false) {
+async function loadNextPage(begins = false) {
   if (reading || failure || (next === null && !begins)) return;
   const mine = (reading = new AbortController());
   try {
@@ -152,7 +152,7 @@ function drawRows(force = false) {
   const top = $("rows").getBoundingClientRect().top;
   const first = Math.min(Math.max(0, Math.floor(-top / ROW_PX) - SPARE_ROWS), Math.max(0, entries.length - 1));
   const last = Math.min(entries.length, first + Math.ceil(innerHeight / ROW_PX) + 2 * SPARE_ROWS);
-  if (last >= entries.length - SPARE_ROWS) more();
+  if (last >= entries.length - SPARE_ROWS) loadNextPage();
   if (!force && Math.abs(first - drawn) < SPARE_ROWS / 2) return;
   drawn = first;
   const focused = document.activeElement?.closest?.("#rows a")?.getAttribute("href");
@@ -248,7 +248,7 @@ async function restore(entry) {
 function openDetails(key) {
   if (document.querySelector("dialog.panel")) return;
   const panel = showDetails(bucket, key, () => reload());
-  panel.addEventListener("close", () => view.open && go({ open: "" }));
+  panel.addEventListener("close", () => view.open && navigate({ open: "" }));
 }
 
 // ---- new folders and uploads ----------------------------------------------------------------------------------------------------
@@ -273,7 +273,7 @@ $("new-folder").addEventListener("click", () => {
     try {
       await createFolder(key);
       shown.close();
-      go({ prefix: key, begin: "", open: "" });
+      navigate({ prefix: key, begin: "", open: "" });
     } catch (error) {
       showError(error);
     }
@@ -301,16 +301,16 @@ page.addEventListener("click", (event) => {
   if (!link || event.metaKey || event.ctrlKey || event.shiftKey) return;
   event.preventDefault();
   clearErrors();
-  if (link.dataset.open !== undefined) go({ open: link.dataset.open });
+  if (link.dataset.open !== undefined) navigate({ open: link.dataset.open });
   else {
-    go({ prefix: link.dataset.prefix, begin: "", open: "" });
+    navigate({ prefix: link.dataset.prefix, begin: "", open: "" });
     scrollTo(0, 0);
   }
 });
 let typing;
 const search = () => {
   clearTimeout(typing);
-  go({ begin: $("search").elements.begin.value, open: "" }, { replace: true });
+  navigate({ begin: $("search").elements.begin.value, open: "" }, { replace: true });
 };
 $("search").addEventListener("input", () => {
   clearTimeout(typing);
@@ -322,14 +322,14 @@ $("search").addEventListener("submit", (event) => {
 });
 $("ask-folder").addEventListener("submit", (event) => {
   event.preventDefault();
-  go({ prefix: event.target.elements.folder.value.replace(/^\/+/, "").replace(/\/?$/, "/"), begin: "", open: "" });
+  navigate({ prefix: event.target.elements.folder.value.replace(/^\/+/, "").replace(/\/?$/, "/"), begin: "", open: "" });
 });
 $("retry").addEventListener("click", () => {
   failure = null;
   clearErrors();
-  more(true);
+  loadNextPage(true);
 });
-$("deleted").addEventListener("change", (event) => go({ deleted: event.target.checked, open: "" }, { replace: true }));
+$("deleted").addEventListener("change", (event) => navigate({ deleted: event.target.checked, open: "" }, { replace: true }));
 addEventListener("popstate", () => applyUrl());
 addEventListener("scroll", () => drawRows(), { passive: true });
 addEventListener("resize", () => drawRows());

@@ -8,7 +8,7 @@ const DEBOUNCE_MS = 400;
 
 let words;
 /** Returns the actions, condition keys and resources to suggest. They are fetched on first use. */
-function known() {
+function loadCompletions() {
   words ??= call("GET", "/admin/v1/policies/words").catch(() => ({ actions: [], conditions: [], resources: [] }));
   return words;
 }
@@ -33,7 +33,7 @@ const MEANING = {
 for (const form of document.querySelectorAll("[data-simulate]")) {
   const result = form.querySelector("output");
   form.addEventListener("focusin", async () => {
-    const found = await known();
+    const found = await loadCompletions();
     for (const [id, values] of [["actions", found.actions], ["resources", found.resources]]) {
       document.getElementById(id).replaceChildren(...values.map((value) => h("option", { value })));
     }
@@ -83,7 +83,7 @@ export function stringAt(text, caret) {
 }
 
 /** Returns the valid values for the string at a key path. */
-export function offered(found, path) {
+export function completionsFor(found, path) {
   const key = path.findLast((each) => each) ?? "";
   if (/^(Not)?Action$/.test(key)) return found.actions;
   if (/^(Not)?Resource$/.test(key)) return found.resources;
@@ -108,7 +108,7 @@ function choose(option) {
   option.scrollIntoView({ block: "nearest" });
 }
 
-function take(option) {
+function acceptSuggestion(option) {
   const place = stringAt(text.value, text.selectionStart);
   const rest = text.value.slice(text.selectionStart).match(/^[^"\n]*/)[0].length;
   text.setRangeText(option.textContent, place.begin, text.selectionStart + rest, "end");
@@ -117,15 +117,15 @@ function take(option) {
   close();
 }
 
-async function offer() {
-  const found = await known();
+async function showSuggestions() {
+  const found = await loadCompletions();
   const place = stringAt(text.value, text.selectionStart);
   const typed = place ? text.value.slice(place.begin, text.selectionStart).toLowerCase() : "";
-  const fits = place ? offered(found, place.path).filter((each) => each.toLowerCase().includes(typed) && each.toLowerCase() !== typed) : [];
+  const fits = place ? completionsFor(found, place.path).filter((each) => each.toLowerCase().includes(typed) && each.toLowerCase() !== typed) : [];
   if (!fits.length) return close();
   fits.sort((one, other) => other.toLowerCase().startsWith(typed) - one.toLowerCase().startsWith(typed));
   choices.replaceChildren(...fits.slice(0, MAX_SUGGESTIONS).map((each, at) =>
-    h("li", { role: "option", id: `choice-${at}`, onmousedown: (event) => { event.preventDefault(); take(event.target); } }, each)));
+    h("li", { role: "option", id: `choice-${at}`, onmousedown: (event) => { event.preventDefault(); acceptSuggestion(event.target); } }, each)));
   const line = text.value.slice(0, text.selectionStart).split("\n").length;
   const height = parseFloat(getComputedStyle(text).lineHeight);
   choices.style.top = `${text.offsetTop + 6 + line * height - text.scrollTop}px`;
@@ -153,7 +153,7 @@ if (text && !text.readOnly) {
   text.addEventListener("input", () => {
     clearTimeout(timer);
     timer = setTimeout(validate, DEBOUNCE_MS);
-    offer();
+    showSuggestions();
   });
   text.addEventListener("blur", close);
   text.addEventListener("click", close);
@@ -161,7 +161,7 @@ if (text && !text.readOnly) {
     if (choices.hidden) return;
     const chosen = choices.querySelector("[aria-selected=true]");
     if (event.key === "Escape") close();
-    else if (event.key === "Enter" || event.key === "Tab") take(chosen);
+    else if (event.key === "Enter" || event.key === "Tab") acceptSuggestion(chosen);
     else if (event.key === "ArrowDown") choose(chosen.nextElementSibling ?? choices.firstElementChild);
     else if (event.key === "ArrowUp") choose(chosen.previousElementSibling ?? choices.lastElementChild);
     else return;

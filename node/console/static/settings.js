@@ -74,7 +74,7 @@ const saveHandler = (again, work) => async (event) => {
 const KEPT_HEADER = "x-amz-transition-default-minimum-object-size";
 
 /** Returns {content, headers}; `content` is undefined if the setting is not configured. */
-async function stored(operation) {
+async function fetchSetting(operation) {
   const headers = {};
   const onheaders = (found) => found.has(KEPT_HEADER) && (headers[KEPT_HEADER] = found.get(KEPT_HEADER));
   const content = await ifSet(call("POST", `${api(bucket)}/operations/Get${operation}`, undefined, { onheaders }));
@@ -105,7 +105,7 @@ function setting(name) {
   let asDocument = false;
 
   return card(title, about, async (again, corner) => {
-    const [found, context] = await Promise.all([stored(operation), form.context?.()]);
+    const [found, context] = await Promise.all([fetchSetting(operation), form.context?.()]);
     const tree = found.content === undefined ? undefined : parse(found.content);
     const fits = tree === undefined || canonicalForm(parse(write(read(tree))?.text ?? "<None/>")) === canonicalForm(tree);
     const removable = !keeps && !empties;
@@ -119,7 +119,7 @@ function setting(name) {
         const warning = form.warning?.(tree, wanted);
         if (warning && !(await confirmAction(warning))) return false;
       }
-      await checkCurrent(() => stored(operation), found);
+      await checkCurrent(() => fetchSetting(operation), found);
       return text === undefined ? s3(bucket, `Delete${deletes}`) : s3(bucket, `Put${operation}`, {}, text, { headers: found.headers });
     };
     const toggle = () => {
@@ -170,7 +170,7 @@ const choices = (again, drop) => h(
 // ---- settings that are not S3 XML documents --------- ------------------------------------------------------------------
 function policy() {
   return card("Bucket policy", "Grants or denies access in addition to IAM policies. It does not restrict the root user.", async (again, corner) => {
-    const read = () => stored("BucketPolicy");
+    const read = () => fetchSetting("BucketPolicy");
     const found = await read();
     const text = found.content && JSON.stringify(found.content, null, 2);
     corner.replaceChildren(text ? "" : h("span", { class: "badge" }, "Not configured"));

@@ -111,7 +111,7 @@ class Upload {
   async #sendWithRetries(number, data) {
     for (let attempt = 1; ; attempt++) {
       try {
-        return await this.#once(number, data);
+        return await this.#sendOnce(number, data);
       } catch (error) {
         this.sent.set(number, 0);
         const retryable = error.unreachable || error.status >= 500;
@@ -122,7 +122,7 @@ class Upload {
     }
   }
 
-  async #once(number, data) {
+  async #sendOnce(number, data) {
     const { bucket, key, uploadId } = this;
     const part = number ? { upload_id: uploadId, part: number } : {};
     const progress = (loaded) => {
@@ -160,7 +160,7 @@ class Upload {
 }
 
 // ---- the queue ---------------------------------------------------------------------------------------------
-async function pump() {
+async function startQueued() {
   while (running.size < FILE_CONCURRENCY) {
     const next = queue.find((each) => each.state === "waiting");
     if (!next) break;
@@ -169,7 +169,7 @@ async function pump() {
       running.delete(next);
       const more = queue.some((each) => each.state === "waiting");
       if (!running.size && !more) for (const listener of listeners) listener(queue.filter((each) => each.state === "done").map((each) => each.key));
-      pump();
+      startQueued();
     });
   }
   draw(true);
@@ -177,7 +177,7 @@ async function pump() {
 
 function add(bucket, prefix, files) {
   for (const [path, file] of files) queue.push(new Upload(bucket, prefix + path, file));
-  pump();
+  startQueued();
 }
 
 addEventListener("beforeunload", (event) => running.size && event.preventDefault());
@@ -197,21 +197,21 @@ export async function upload(bucket, prefix, transfer) {
   const roots = dropped.map((item) => item.webkitGetAsEntry?.() ?? item.getAsFile());
   try {
     const found = [];
-    for (const root of roots) await walk(root, "", found);
+    for (const root of roots) await collectFiles(root, "", found);
     add(bucket, prefix, found);
   } catch (error) {
     showError(new ApiError(`A file could not be read: ${error.message}`));
   }
 }
 
-async function walk(entry, path, found) {
+async function collectFiles(entry, path, found) {
   if (entry instanceof File) return void found.push([entry.name, entry]);
   if (entry.isFile) return void found.push([path + entry.name, await new Promise((resolve, reject) => entry.file(resolve, reject))]);
   const reader = entry.createReader();
   for (;;) {
     const some = await new Promise((resolve, reject) => reader.readEntries(resolve, reject));
     if (!some.length) return;
-    for (const each of some) await walk(each, `${path}${entry.name}/`, found);
+    for (const each of some) await collectFiles(each, `${path}${entry.name}/`, found);
   }
 }
 
@@ -257,7 +257,7 @@ function row(each) {
   }[state]();
   const again = () => {
     each.state = "waiting";
-    pump();
+    startQueued();
   };
   const cancel = () => {
     each.cancel();
