@@ -104,8 +104,8 @@ class Engine:
         self.objects = objects = build_object_store(
             node, path, self.vault_keys or own_keys, endpoints
         )
-        self.usages = objects.cases.buckets.usages
-        self.walks = objects.cases.events.walks
+        self.usages = objects.deps.usages
+        self.walks = objects.deps.scans
 
         self.cold, self.lifecycle = build_lifecycle(node, path, objects, endpoints, throttle)
         self.inventories = build_inventories(node, path, objects, throttle)
@@ -143,7 +143,7 @@ class Engine:
             cluster, node.gate, throttle, node.metrics.buckets, get_logger("holdfast.usage")
         )
         self.upload_sweep = UploadSweep(
-            cluster, path.lookup, path.lister, path.buckets, objects.cases.uploads.uploads
+            cluster, path.lookup, path.lister, path.buckets, objects.deps.uploads
         )
 
     @property
@@ -253,7 +253,7 @@ class Engine:
         self.replication.stop()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(ACCESS_LOG_FLUSH_S):
-                await self.objects.cases.access_log.deliver(everything=True)
+                await self.objects.access_log.deliver(everything=True)
         if self.started:
             await self.identity.close()
         await self._flush_unlocks()

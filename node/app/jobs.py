@@ -154,7 +154,7 @@ def per_process_jobs(engine: Engine) -> tuple[Job, ...]:
             engine.data_path.sources.active_reads.renew_holds,
             engine.data_path.sources.active_reads.is_due,
         ),
-        make_job("access_log", ACCESS_LOG_INTERVAL_S, engine.objects.cases.access_log.deliver),
+        make_job("access_log", ACCESS_LOG_INTERVAL_S, engine.objects.access_log.deliver),
         Job(
             "key_uses",
             KEY_USE_STORE_INTERVAL_S,

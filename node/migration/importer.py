@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Required, TypedDict, Unpack
 from uuid import UUID
 
 from node.buckets.quota import Quotas
@@ -17,7 +17,7 @@ from node.config.feature_levels import SOURCE_NAMES
 from node.errors import CodedError, PreconditionFailed
 from node.migration.source_versions import SourceVersion, version_suffix
 from node.model.buckets import BucketInfo
-from node.model.conditions import write_condition
+from node.model.conditions import Condition, write_condition
 from node.model.encryption import CONTEXT, KEY_ID, METHOD, SEALS, WRAPPED
 from node.model.objects import NO_CONDITIONS, Conditions
 from node.model.replication import as_replica, replica_of
@@ -31,7 +31,10 @@ from node.model.versions import (
     sort_key_of,
 )
 from node.objects.commits import ObjectCommitter
-from node.objects.store import ObjectStore, UseCases
+from node.objects.use_cases.base import StoreDependencies
+from node.objects.use_cases.deleting import DeleteOperations
+from node.objects.use_cases.multipart_uploads import MultipartOperations
+from node.objects.use_cases.writing import WriteOperations
 from node.objects.versions import PlacedKey
 from node.protocol import epoch as ep
 from node.protocol import record as records
@@ -130,11 +133,24 @@ def _with_etag(record: Record) -> Record:
     return records.replace(record, etag=system.pop(ETAG), system=system)
 
 
+class _CommitOptions(TypedDict, total=False):
+    shards: Mapping[int, bytes] | None
+    staged: frozenset[int] | None
+    condition: Condition | None
+    skip_absent: bool
+    deadline: Required[float]
+
+
 class _CopyCommitter(ObjectCommitter):
     """Commits copies of versions."""
 
     async def commit(
-        self, view: SetView, info: BucketInfo, key: str, make: RecordFactory, **how: Any
+        self,
+        view: SetView,
+        info: BucketInfo,
+        key: str,
+        make: RecordFactory,
+        **how: Unpack[_CommitOptions],
     ) -> Record | None:
         replica = replica_of(make(ep.ZERO, ep.ZERO))
         if replica is None:
@@ -167,12 +183,17 @@ class _CopyCommitter(ObjectCommitter):
 class _RewriteCommitter(ObjectCommitter):
     """Commits new data for the copy `old`, which keeps its id, time, tags, access list and protection."""
 
-    def __init__(self, cases: UseCases, old: Record) -> None:
-        super().__init__(cases.revisions.buckets, cases.revisions.writer, cases.revisions.versions)
+    def __init__(self, deps: StoreDependencies, old: Record) -> None:
+        super().__init__(deps.buckets, deps.writer, deps.versions)
         self._old = old
 
     async def commit(
-        self, view: SetView, info: BucketInfo, key: str, make: RecordFactory, **how: Any
+        self,
+        view: SetView,
+        info: BucketInfo,
+        key: str,
+        make: RecordFactory,
+        **how: Unpack[_CommitOptions],
     ) -> Record | None:
         def rewritten(epoch: bytes, base: bytes, stored: Record) -> Record:
             new = make(epoch, base)
@@ -203,23 +224,18 @@ class _RewriteCommitter(ObjectCommitter):
 
 
 class _UnlimitedQuotas(Quotas):
-    async def admit(self, *_: Any, **__: Any) -> None:
+    async def admit(self, *_: object, **__: object) -> None:
         """Admits every write."""
 
 
-class Importer(ObjectStore):
+class Importer(WriteOperations, MultipartOperations, DeleteOperations):
     """The write operations of the object layer, adapted for copied versions."""
 
-    def __init__(self, cases: UseCases, commits: ObjectCommitter | None = None) -> None:
-        self._local = cases
-        commits = commits or _CopyCommitter(
-            cases.revisions.buckets, cases.revisions.writer, cases.revisions.versions
-        )
-        quotas = _UnlimitedQuotas(cases.buckets.usages, cases.writes.cluster.clock)
-        writes = replace(cases.writes, commits=commits, quotas=quotas)
-        uploads = replace(cases.uploads, commits=commits, quotas=quotas)
-        deletes = replace(cases.deletes, commits=commits)
-        super().__init__(replace(cases, writes=writes, uploads=uploads, deletes=deletes))
+    def __init__(self, deps: StoreDependencies, commits: ObjectCommitter | None = None) -> None:
+        self._local = deps
+        commits = commits or _CopyCommitter(deps.buckets, deps.writer, deps.versions)
+        quotas = _UnlimitedQuotas(deps.usages, deps.cluster.clock)
+        super().__init__(replace(deps, commits=commits, quotas=quotas))
 
     @property
     def keeps_source_names(self) -> bool:
@@ -227,7 +243,7 @@ class Importer(ObjectStore):
 
         An older node would refuse that id, and would send that ETag to a replication target as Content-MD5.
         """
-        return self._local.writes.cluster.supports(SOURCE_NAMES)
+        return self._local.cluster.supports(SOURCE_NAMES)
 
     def identity(self, one: SourceVersion) -> dict[str, str]:
         """Returns the annotations that tie a copy to its version at the source."""
@@ -244,16 +260,16 @@ class Importer(ObjectStore):
         self, bucket: str, key: str, *, conditions: Conditions = NO_CONDITIONS, deadline: float
     ) -> Record:
         """Deletes a key in an unversioned bucket and blocks later copies of it. Returns the same as `delete`."""
-        writes = self._local.writes
-        info = await writes.buckets.get(bucket, deadline=deadline)
-        now_ns = int(writes.cluster.clock.now() * 1e9)
+        local = self._local
+        info = await local.buckets.get(bucket, deadline=deadline)
+        now_ns = int(local.cluster.clock.now() * 1e9)
 
         def make(epoch: bytes, base: bytes) -> Record:
             gone = records.tombstone(epoch, base, now_ns, info.generation)
             return records.replace(gone, kind=Kind.MARKER)
 
-        view = writes.cluster.view(bucket, key)
-        written = await writes.commits.commit(
+        view = local.cluster.view(bucket, key)
+        written = await local.commits.commit(
             view, info, key, make, condition=write_condition(conditions), deadline=deadline
         )
         assert written is not None

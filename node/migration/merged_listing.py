@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
-from node.buckets.registry import BucketRegistry
 from node.buckets.version_listing import versions_after
 from node.migration.fetcher import Fetcher
 from node.migration.importer import Importer
@@ -26,7 +25,7 @@ Row = str | tuple[ListedVersion, ...]  # a common prefix, or a key's merged vers
 
 
 @dataclass(frozen=True, slots=True)
-class _ListRequest:
+class ListRequest:
     """The parameters of a client's listing request."""
 
     prefix: str
@@ -47,62 +46,27 @@ class MergedListing:
     """Implements the listing operations of `ObjectStore` for migrating buckets."""
 
     def __init__(
-        self,
-        objects: ObjectStore,
-        buckets: BucketRegistry,
-        job_store: JobStore,
-        importer: Importer,
-        fetcher: Fetcher,
-        migrates: Callable[[str, float], Awaitable[bool]],
+        self, objects: ObjectStore, job_store: JobStore, importer: Importer, fetcher: Fetcher
     ) -> None:
         self._objects = objects
-        self._buckets = buckets
         self._job_store = job_store
         self._importer = importer
         self._fetcher = fetcher
-        self._migrates = migrates
 
-    async def _job(self, bucket: str, deadline: float) -> Job | None:
-        """Returns the bucket's migration unless it is fully copied."""
-        if not await self._migrates(bucket, deadline):
-            return None
-        job = await self._fetcher.job(bucket, deadline=deadline)
-        return None if job is None or job.whole else job
-
-    async def objects(
-        self,
-        bucket: str,
-        *,
-        prefix: str = "",
-        delimiter: str = "",
-        after: str = "",
-        limit: int = 1000,
-        deadline: float,
-    ) -> Listing:
-        job = await self._job(bucket, deadline)
-        if job is None or limit <= 0:
-            return await self._objects.list_objects(
-                bucket,
-                prefix=prefix,
-                delimiter=delimiter,
-                after=after,
-                limit=limit,
-                deadline=deadline,
-            )
-        info = await self._buckets.get(bucket, deadline=deadline)
-        asked = _ListRequest(prefix, delimiter, limit, deadline)
+    async def objects(self, job: Job, request: ListRequest, after: str) -> Listing:
+        info = await self._objects.known_bucket(job.bucket, deadline=request.deadline)
         rows: list[str | ListedObject] = []
         last: str | None = after
-        while last is not None and len(rows) <= limit:
-            page = await self._page(job, asked, last)
+        while last is not None and len(rows) <= request.limit:
+            page = await self._page(job, request, last)
             for row in page.rows:
                 if isinstance(row, str):
                     rows.append(row)
                 elif not row[0].is_marker:
                     rows.append(_listed(row[0], info.owner))
             last = page.after
-        shown = rows[:limit]
-        end = shown[-1] if len(rows) > limit else None
+        shown = rows[: request.limit]
+        end = shown[-1] if len(rows) > request.limit else None
         return Listing(
             objects=tuple(row for row in shown if not isinstance(row, str)),
             common_prefixes=tuple(row for row in shown if isinstance(row, str)),
@@ -110,72 +74,52 @@ class MergedListing:
         )
 
     async def versions(
-        self,
-        bucket: str,
-        *,
-        prefix: str = "",
-        delimiter: str = "",
-        after: str = "",
-        after_version: str = "",
-        limit: int = 1000,
-        deadline: float,
+        self, job: Job, request: ListRequest, after: str, after_version: str
     ) -> VersionListing:
-        job = await self._job(bucket, deadline)
-        if job is None or limit <= 0:
-            return await self._objects.list_versions(
-                bucket,
-                prefix=prefix,
-                delimiter=delimiter,
-                after=after,
-                after_version=after_version,
-                limit=limit,
-                deadline=deadline,
-            )
-        asked = _ListRequest(prefix, delimiter, limit, deadline)
         rows: list[str | ListedVersion] = []
         if after_version:
-            rows += await self._rest_of_key(job, asked, after, after_version)
+            rows += await self._rest_of_key(job, request, after, after_version)
         last: str | None = after
-        while last is not None and len(rows) <= limit:
-            page = await self._page(job, asked, last)
+        while last is not None and len(rows) <= request.limit:
+            page = await self._page(job, request, last)
             for row in page.rows:
                 if isinstance(row, str):
                     rows.append(row)
                 else:  # without versioning, a delete marker only hides the source's object
                     rows += [one for one in row if job.versioned or not one.is_marker]
             last = page.after
-        return _version_page(rows, limit)
+        return _version_page(rows, request.limit)
 
     async def _rest_of_key(
-        self, job: Job, asked: _ListRequest, key: str, after_version: str
+        self, job: Job, request: ListRequest, key: str, after_version: str
     ) -> tuple[ListedVersion, ...]:
         """Returns the versions of a key that follow `after_version`."""
-        cut = key.find(asked.delimiter, len(asked.prefix)) if asked.delimiter else -1
-        if cut >= 0 or not key.startswith(asked.prefix):
+        cut = key.find(request.delimiter, len(request.prefix)) if request.delimiter else -1
+        if cut >= 0 or not key.startswith(request.prefix):
             return ()
         diff = KeyDiff(
             key=key,
             source=await self._fetcher.source(job).key(key),
-            local=await local_versions(self._objects, job.bucket, key, asked.deadline),
+            local=await local_versions(self._objects, job.bucket, key, request.deadline),
             deleted=frozenset(
-                await self._job_store.deleted_of(job.bucket, key, deadline=asked.deadline)
+                await self._job_store.deleted_of(job.bucket, key, deadline=request.deadline)
             ),
         )
         return tuple(versions_after(self._as_one(diff), after_version))
 
-    async def _page(self, job: Job, asked: _ListRequest, after: str) -> _MergedPage:
+    async def _page(self, job: Job, request: ListRequest, after: str) -> _MergedPage:
         """Merges one page of each side, up to the last key that both cover."""
         source: SourceBucket = self._fetcher.source(job)
         there = await source.page(
-            after, prefix=asked.prefix, delimiter=asked.delimiter, limit=asked.limit
+            after, prefix=request.prefix, delimiter=request.delimiter, limit=request.limit
         )
         here = await self._objects.list_versions(
             job.bucket,
-            prefix=asked.prefix,
-            delimiter=asked.delimiter,
+            prefix=request.prefix,
+            delimiter=request.delimiter,
             after=after,
             limit=1000,
-            deadline=asked.deadline,
+            deadline=request.deadline,
         )
         ends = [end for end in (there.after, here.next_key or None) if end is not None]
         until = min(ends, key=str.encode, default=None)
@@ -183,9 +127,11 @@ class MergedListing:
         for one in here.versions:
             local.setdefault(one.key, []).append(one)
         if here.next_version and until == here.next_key:  # the page ends within this key
-            local[until] = [*await local_versions(self._objects, job.bucket, until, asked.deadline)]
+            local[until] = [
+                *await local_versions(self._objects, job.bucket, until, request.deadline)
+            ]
         deleted = await self._job_store.deleted(
-            job.bucket, after, until or "", deadline=asked.deadline
+            job.bucket, after, until or "", deadline=request.deadline
         )
         rows: dict[str, Row] = {}
         for name in (*there.prefixes, *here.common_prefixes):

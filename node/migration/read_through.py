@@ -9,7 +9,7 @@ again. Listings merge both sides until everything is copied (node.migration.merg
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TypeVar
@@ -27,23 +27,20 @@ from node.errors import (
 from node.limits import MIB, MIGRATION_CONCURRENCY
 from node.migration.fetcher import Fetcher, FetchRequest
 from node.migration.importer import Importer, mark_client_modified
-from node.migration.job import MIGRATION
+from node.migration.job import MIGRATION, Job
 from node.migration.job_store import JobStore
 from node.migration.key_diff import version_suffixes
-from node.migration.merged_listing import MergedListing
+from node.migration.merged_listing import ListRequest, MergedListing
 from node.migration.source_metadata import preserved_headers
-from node.model.buckets import NO_SETTINGS, BucketInfo
+from node.model.buckets import NO_SETTINGS
 from node.model.conditions import check_read
-from node.model.encryption import Encryption
-from node.model.listings import CompletedPart, Listing, PartInfo, VersionListing
+from node.model.listings import Listing, VersionListing
 from node.model.objects import (
     NO_CONDITIONS,
-    Body,
     ByteRange,
     Conditions,
     DeleteResult,
     Deletion,
-    NewObject,
     ObjectReader,
     Subresource,
 )
@@ -53,6 +50,7 @@ from node.objects.reader import resolve_range
 from node.objects.store import ObjectStore
 from node.protocol import record as records
 from node.protocol.record import Part, Record
+from node.quorum.lookup import LookupResult
 
 # Larger objects are streamed from the source while they are copied.
 STREAM_ABOVE_BYTES = 16 * MIB
@@ -66,30 +64,30 @@ class ReadThrough(ObjectStore):
     def __init__(
         self, local: ObjectStore, job_store: JobStore, importer: Importer, fetcher: Fetcher
     ) -> None:
-        super().__init__(local.cases)
+        super().__init__(local.deps, local.access_log)
+        self._local = local
         self._job_store = job_store
         self._importer = importer
         self._fetcher = fetcher
-        self._listing = MergedListing(
-            local, self._buckets, job_store, importer, fetcher, self._migrates
-        )
+        self._listing = MergedListing(local, job_store, importer, fetcher)
 
     async def _migrates(self, bucket: str, deadline: float) -> bool:
-        info = self._buckets.unchanged(bucket)
+        info = self.deps.buckets.unchanged(bucket)
         if info is None:
             try:
-                info = await self._buckets.get(bucket, deadline=deadline)
+                info = await self.deps.buckets.get(bucket, deadline=deadline)
             except NoSuchBucket:
                 return False
         return MIGRATION in info.settings
 
     async def _has_versions(self, bucket: str, deadline: float) -> bool:
-        info = await self._buckets.get(bucket, deadline=deadline)
+        info = await self.deps.buckets.get(bucket, deadline=deadline)
         return VERSIONING in info.settings
 
     async def _fetch_for_conditions(
         self, bucket: str, key: str, conditions: Conditions, deadline: float
     ) -> None:
+        """Copies the current version, because conditions also apply to one that exists only at the source."""
         if conditions and await self._migrates(bucket, deadline):
             wanted = await self._fetcher.missing(bucket, key, "", deadline=deadline)
             if wanted is not None:
@@ -144,7 +142,7 @@ class ReadThrough(ObjectStore):
         deadline: float,
     ) -> Record:
         async def attempt() -> Record:
-            return await self.cases.reads.head(
+            return await self._local.head(
                 bucket, key, version=version, conditions=conditions, deadline=deadline
             )
 
@@ -166,9 +164,9 @@ class ReadThrough(ObjectStore):
         customer_key: bytes = b"",
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
-    ) -> Awaitable[ObjectReader]:
+    ) -> Coroutine[None, None, ObjectReader]:
         attempt = partial(
-            self.cases.reads.get,
+            self._local.get,
             bucket,
             key,
             byte_range=byte_range,
@@ -202,7 +200,11 @@ class ReadThrough(ObjectStore):
         limit: int = 1000,
         deadline: float,
     ) -> Listing:
-        return await self._listing.objects(
+        job = await self._copying_job(bucket, deadline)
+        if job is not None and limit > 0:
+            request = ListRequest(prefix, delimiter, limit, deadline)
+            return await self._listing.objects(job, request, after)
+        return await self._local.list_objects(
             bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit, deadline=deadline
         )
 
@@ -217,7 +219,11 @@ class ReadThrough(ObjectStore):
         limit: int = 1000,
         deadline: float,
     ) -> VersionListing:
-        return await self._listing.versions(
+        job = await self._copying_job(bucket, deadline)
+        if job is not None and limit > 0:
+            request = ListRequest(prefix, delimiter, limit, deadline)
+            return await self._listing.versions(job, request, after, after_version)
+        return await self._local.list_versions(
             bucket,
             prefix=prefix,
             delimiter=delimiter,
@@ -227,133 +233,19 @@ class ReadThrough(ObjectStore):
             deadline=deadline,
         )
 
-    # ---- writing --------------------------------------------------------------------------------
-    def put(
-        self,
-        bucket: str,
-        key: str,
-        body: Body,
-        new: NewObject,
-        *,
-        known: BucketInfo | None = None,
-        conditions: Conditions = NO_CONDITIONS,
-        deadline: float,
-    ) -> Awaitable[Record]:
-        """Stores an object. Conditions also apply to a version that exists only at the source."""
-        if conditions is NO_CONDITIONS:
-            return self.cases.writes.put(bucket, key, body, new, known=known, deadline=deadline)
-        return self._put_if(bucket, key, body, new, known, conditions, deadline)
+    async def _copying_job(self, bucket: str, deadline: float) -> Job | None:
+        """Returns the bucket's migration unless it is fully copied."""
+        if not await self._migrates(bucket, deadline):
+            return None
+        job = await self._fetcher.job(bucket, deadline=deadline)
+        return None if job is None or job.whole else job
 
-    async def _put_if(
-        self,
-        bucket: str,
-        key: str,
-        body: Body,
-        new: NewObject,
-        known: BucketInfo | None,
-        conditions: Conditions,
-        deadline: float,
-    ) -> Record:
-        await self._fetch_for_conditions(bucket, key, conditions, deadline)
-        return await self.cases.writes.put(
-            bucket, key, body, new, known=known, conditions=conditions, deadline=deadline
-        )
-
-    async def copy(
-        self,
-        source_bucket: str,
-        source_key: str,
-        bucket: str,
-        key: str,
-        describe: Callable[[Record], Awaitable[NewObject]] | None = None,
-        *,
-        encryption: Encryption | None = None,
-        source_version: str = "",
-        source_customer_key: bytes = b"",
-        source_conditions: Conditions = NO_CONDITIONS,
-        conditions: Conditions = NO_CONDITIONS,
-        deadline: float,
-    ) -> Record:
-        await self._fetch_for_conditions(bucket, key, conditions, deadline)
-
-        def copy() -> Awaitable[Record]:
-            return self.cases.writes.copy(
-                source_bucket,
-                source_key,
-                bucket,
-                key,
-                describe,
-                encryption=encryption,
-                source_version=source_version,
-                source_customer_key=source_customer_key,
-                source_conditions=source_conditions,
-                conditions=conditions,
-                deadline=deadline,
-            )
-
-        return await self._with_fetch(source_bucket, source_key, source_version, copy, deadline)
-
-    async def copy_part(
-        self,
-        source_bucket: str,
-        source_key: str,
-        byte_range: ByteRange | None,
-        bucket: str,
-        key: str,
-        upload_id: str,
-        number: int,
-        *,
-        customer_key: bytes = b"",
-        source_version: str = "",
-        source_customer_key: bytes = b"",
-        source_conditions: Conditions = NO_CONDITIONS,
-        deadline: float,
-    ) -> PartInfo:
-        def copy() -> Awaitable[PartInfo]:
-            return self.cases.uploads.copy_part(
-                source_bucket,
-                source_key,
-                byte_range,
-                bucket,
-                key,
-                upload_id,
-                number,
-                customer_key=customer_key,
-                source_version=source_version,
-                source_customer_key=source_customer_key,
-                source_conditions=source_conditions,
-                deadline=deadline,
-            )
-
-        return await self._with_fetch(source_bucket, source_key, source_version, copy, deadline)
-
-    async def complete_upload(
-        self,
-        bucket: str,
-        key: str,
-        upload_id: str,
-        parts: tuple[CompletedPart, ...],
-        *,
-        checksums: dict[str, str],
-        kind: str = "",
-        size: int | None = None,
-        customer_key: bytes = b"",
-        conditions: Conditions = NO_CONDITIONS,
-        deadline: float,
-    ) -> Record:
-        await self._fetch_for_conditions(bucket, key, conditions, deadline)
-        return await self.cases.uploads.complete_upload(
-            bucket,
-            key,
-            upload_id,
-            parts,
-            checksums=checksums,
-            kind=kind,
-            size=size,
-            customer_key=customer_key,
-            conditions=conditions,
-            deadline=deadline,
-        )
+    # ---- writing and deleting -------------------------------------------------------------------
+    async def _find_copy_source(
+        self, bucket: str, key: str, version: str, deadline: float
+    ) -> LookupResult:
+        find = partial(super()._find_copy_source, bucket, key, version, deadline)
+        return await self._with_fetch(bucket, key, version, find, deadline)
 
     async def protect(
         self,
@@ -366,13 +258,12 @@ class ReadThrough(ObjectStore):
         deadline: float,
     ) -> Protection:
         def protect() -> Awaitable[Protection]:
-            return self.cases.revisions.protect(
+            return self._local.protect(
                 bucket, key, change, aspect=aspect, version=version, deadline=deadline
             )
 
         return await self._with_fetch(bucket, key, version, protect, deadline)
 
-    # ---- revising and deleting ------------------------------------------------------------------
     async def revise(
         self,
         bucket: str,
@@ -393,9 +284,7 @@ class ReadThrough(ObjectStore):
             bucket,
             key,
             version,
-            lambda: self.cases.revisions.revise(
-                bucket, key, own, version=version, deadline=deadline
-            ),
+            lambda: self._local.revise(bucket, key, own, version=version, deadline=deadline),
             deadline,
         )
 
@@ -411,7 +300,7 @@ class ReadThrough(ObjectStore):
         deadline: float,
     ) -> Record | None:
         async def delete() -> Record | None:
-            return await self.cases.deletes.delete(
+            return await self._local.delete(
                 bucket,
                 key,
                 version=version,
@@ -433,7 +322,7 @@ class ReadThrough(ObjectStore):
         wanted = await self._fetcher.missing(bucket, key, version, deleting=True, deadline=deadline)
         if wanted is not None:  # it may be locked, which only its copy can show
             await self._fetcher.fetch(bucket, wanted, deadline=deadline)
-        existing = await self.cases.reads.version(bucket, key, version, deadline=deadline)
+        existing = await self._local.version(bucket, key, version, deadline=deadline)
         if existing is not None:
             for mark in version_suffixes(existing):
                 await self._job_store.note_deleted(bucket, key, mark, deadline=deadline)
@@ -443,7 +332,7 @@ class ReadThrough(ObjectStore):
         self, bucket: str, deletions: Sequence[Deletion], *, deadline: float
     ) -> list[DeleteResult]:
         if not await self._migrates(bucket, deadline):
-            return await self.cases.deletes.delete_all(bucket, deletions, deadline=deadline)
+            return await self._local.delete_all(bucket, deletions, deadline=deadline)
         permits = asyncio.Semaphore(MIGRATION_CONCURRENCY)
 
         async def delete(one: Deletion) -> DeleteResult:

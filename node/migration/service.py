@@ -35,18 +35,16 @@ class MigrationService:
         log: Log,
         create_key: CreateKey,
     ) -> None:
-        cases = objects.cases
-        cluster, lister = cases.writes.cluster, cases.lister
+        deps = objects.deps
+        cluster, lister = deps.cluster, deps.lister
         clock = cluster.clock
         self.create_key = create_key
         self.sources = SourceBucketFactory(endpoints, clock)
         self.job_store = JobStore(documents, lister)
-        self.importer = Importer(cases)
-        copier = Copier(objects, self.importer, cases.uploads.uploads, create_key, clock)
+        self.importer = Importer(deps)
+        copier = Copier(objects, self.importer, deps.uploads, create_key, clock)
         scanner = KeyScanner(objects, self.job_store, clock)
-        fetcher = Fetcher(
-            cluster, cases.writes.buckets, self.job_store, self.sources, scanner, copier
-        )
+        fetcher = Fetcher(cluster, deps.buckets, self.job_store, self.sources, scanner, copier)
         self.store = ReadThrough(objects, self.job_store, self.importer, fetcher)
         self.worker = MigrationWorker(
             cluster,

@@ -177,9 +177,7 @@ class ColdStorage:
                 raise PreconditionFailed()  # overwritten, or too close to being swept
             return cold_storage.with_cold_location(now, storage_class, location)
 
-        await self._objects.cold.rewrite_record(
-            bucket, key, version, leave, deadline=self._deadline()
-        )
+        await self._objects.rewrite_record(bucket, key, version, leave, deadline=self._deadline())
         self._has_moved = True
         self._next_run_at = min(self._next_run_at, self._clock.monotonic() + JOB_RETRY_INTERVAL_S)
         return True
@@ -188,7 +186,7 @@ class ColdStorage:
         """Returns a function that opens the local data of `record`, or raises PreconditionFailed if it is gone."""
 
         async def open_local() -> ObjectReader:
-            reading = await self._objects.cold.stored(
+            reading = await self._objects.stored(
                 there.bucket, there.key, there.version, deadline=self._deadline()
             )
             if _data_of(reading.record) != _data_of(record):
@@ -307,7 +305,7 @@ class ColdStorage:
             return now
 
         with suppress(NoSuchVersion, NoSuchBucket):  # a delete supersedes it too
-            await self._objects.cold.rewrite_record(
+            await self._objects.rewrite_record(
                 there.bucket, there.key, there.version, same, deadline=self._deadline()
             )
 
@@ -343,11 +341,11 @@ class ColdStorage:
 
         with suppress(PreconditionFailed, NoSuchVersion, NoSuchBucket):  # it changed since
             if until_s > self._clock.now():
-                await self._objects.cold.restore_data(*name, deadline=self._deadline())
+                await self._objects.restore_data(*name, deadline=self._deadline())
                 return
             if any(_data_of(record)):
                 await self._ensure_intact(there, location, record)
-            await self._objects.cold.rewrite_record(*name, expire, deadline=self._deadline())
+            await self._objects.rewrite_record(*name, expire, deadline=self._deadline())
 
     async def _ensure_intact(
         self, there: _ColdObject, location: ColdLocation, record: Record

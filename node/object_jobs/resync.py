@@ -87,7 +87,7 @@ class Resync:
 
     async def _rescan_overflowed(self) -> None:
         """Starts a scan of each bucket for which this node's outbox rejected an event."""
-        refused = self._objects.not_enqueued
+        refused = self._objects.deps.replication.not_enqueued
         for bucket in list(refused):
             await self._walks.begin(bucket, everything=False, deadline=self._deadline())
             refused.discard(bucket)
@@ -214,6 +214,8 @@ class Resync:
                 )
                 record = with_states(record, changes)
             if State.PENDING in destination_states(record).values():
-                await self._objects.replicate(info.name, one.key, record, late=True)
+                await self._objects.deps.replication.replicate(
+                    info.name, one.key, record, late=True
+                )
                 count += 1
         return count

@@ -75,11 +75,11 @@ _Entry = tuple[RewrapCursor, Mapping[str, str]]  # with the annotations of its r
 
 class Rewrapper:
     def __init__(self, objects: ObjectStore, keys: KeyVersions) -> None:
-        self._cases = objects.cases
-        self._uploads = objects.cases.uploads.uploads
+        self._deps = objects.deps
+        self._uploads = objects.deps.uploads
         self._objects = objects
         self._keys = keys
-        self._clock = objects.cases.writes.cluster.clock
+        self._clock = objects.deps.cluster.clock
 
     async def step(
         self, key_id: str, after: RewrapCursor | None, *, rewrap: bool, deadline: float
@@ -129,14 +129,14 @@ class Rewrapper:
             step.failures.append((at, str(error)))
 
     async def _rewrap(self, at: RewrapCursor, listed: Mapping[str, str], deadline: float) -> None:
-        wrapped = (await self._cases.writes.encrypter.with_current_master_key(listed))[WRAPPED]
+        wrapped = (await self._deps.encrypter.with_current_master_key(listed))[WRAPPED]
 
         def change(record: Record) -> Record:
             if record.system.get(WRAPPED) != listed[WRAPPED]:
                 raise ConcurrentWrite()
             return records.replace(record, system={**record.system, WRAPPED: wrapped})
 
-        revise = self._uploads.revise if at.is_upload else self._objects.cold.rewrite_record
+        revise = self._uploads.revise if at.is_upload else self._objects.rewrite_record
         await revise(at.bucket, at.key, at.id, change, deadline=deadline)
 
     async def _page(
@@ -160,7 +160,7 @@ class Rewrapper:
                 for each in uploads.uploads
             ]
             return entries, entries[-1][0] if uploads.next_key else RewrapCursor(bucket, False)
-        page = await self._cases.version_lister.page(
+        page = await self._deps.version_lister.page(
             bucket,
             prefix="",
             delimiter="",
@@ -180,7 +180,7 @@ class Rewrapper:
     async def _next_bucket(self, after: str, deadline: float) -> RewrapCursor | None:
         cursor: bytes | None = _BUCKETS + after.encode()
         while cursor is not None:
-            found, cursor = await self._cases.lister.entries(
+            found, cursor = await self._deps.lister.entries(
                 SYSTEM_BUCKET, prefix=_BUCKETS, after=cursor, limit=2, deadline=deadline
             )
             if found:

@@ -134,14 +134,14 @@ def test_node_delivers_lines_to_target_bucket() -> None:
         objects = world.node(1).objects
         objects.log_access("photos", lambda info: f"{info.name} was asked")
         objects.log_access("logs", lambda _: "it has no log itself")
-        await world.spawn(world.node(1).process, objects.cases.access_log.deliver(everything=True))
+        await world.spawn(world.node(1).process, objects.access_log.deliver(everything=True))
         [key] = await world.keys(at=2, bucket="logs")
         assert await world.get(key, at=3, bucket="logs") == b"photos was asked\n"
         await world.delete(key, bucket="logs")
         await world.on(1, lambda o, d: o.delete_bucket("logs", deadline=d))
         await world.on(1, lambda o, d: o.create_bucket("logs", "other owner", deadline=d))
         objects.log_access("photos", lambda info: f"{info.name} was asked")
-        await world.spawn(world.node(1).process, objects.cases.access_log.deliver(everything=True))
+        await world.spawn(world.node(1).process, objects.access_log.deliver(everything=True))
         assert await world.keys(bucket="logs") == []
 
     simulate(scenario)

@@ -53,7 +53,7 @@ def build_inventories(
         objects,
         path.documents,
         path.lister,
-        objects.cases.deletes.object_lock,
+        objects.deps.object_lock,
         throttle,
         node.cpu,
         node.rng,
@@ -81,7 +81,7 @@ def build_notifications(node: Host, path: DataPath) -> DeliveryJob:
 def build_replication(
     node: Host, path: DataPath, objects: ObjectStore, replicator: Replicator, throttle: Throttle
 ) -> tuple[DeliveryJob, Resync]:
-    log, walks = get_logger("holdfast.replication"), objects.cases.events.walks
+    log, walks = get_logger("holdfast.replication"), objects.deps.scans
     replication = DeliveryJob(
         path.cluster,
         path.documents,

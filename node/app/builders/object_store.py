@@ -23,15 +23,9 @@ from node.objects.metadata_commits import MetadataCommitter
 from node.objects.multipart import Multipart
 from node.objects.object_lock import ObjectLock
 from node.objects.reader import Reader
-from node.objects.store import ObjectStore, UseCases
+from node.objects.store import ObjectStore
 from node.objects.upload_records import UploadRecords
-from node.objects.use_cases.buckets import BucketOperations
-from node.objects.use_cases.cold_storage import ColdStorageOperations
-from node.objects.use_cases.deleting import DeleteOperations
-from node.objects.use_cases.events import EventQueue
-from node.objects.use_cases.metadata import MetadataUpdates
-from node.objects.use_cases.multipart_uploads import MultipartOperations
-from node.objects.use_cases.reading import ReadOperations
+from node.objects.use_cases.base import StoreDependencies
 from node.objects.use_cases.replication import ReplicationQueue
 from node.objects.use_cases.writing import WriteOperations
 from node.objects.versions import Versions
@@ -106,39 +100,32 @@ def build_object_store(
         node.metrics.integrity,
     )
     object_lock = ObjectLock(node.clock, path.documents)
-    commits = ObjectCommitter(buckets, path.writer, versions)
     usages = UsageReader(cluster)
-    quotas = Quotas(usages, node.clock)
-    events = Outbox(cluster, path.documents, node.rng)
-    queue = ReplicationQueue(
-        cluster, Outbox(cluster, path.documents, node.rng, event_outbox.REPLICATION)
+    deps = StoreDependencies(
+        cluster=cluster,
+        lookup=path.lookup,
+        writer=path.writer,
+        body_writer=path.body_writer,
+        relocator=path.relocator,
+        buckets=buckets,
+        lister=path.lister,
+        version_lister=VersionLister(path.lister),
+        usages=usages,
+        quotas=Quotas(usages, node.clock),
+        encrypter=encrypter,
+        reader=reader,
+        versions=versions,
+        commits=ObjectCommitter(buckets, path.writer, versions),
+        shared_data=shared_data,
+        batch_deleter=removals,
+        object_lock=object_lock,
+        multipart=multipart,
+        uploads=uploads,
+        outbox=Outbox(cluster, path.documents, node.rng),
+        replication=ReplicationQueue(
+            cluster, Outbox(cluster, path.documents, node.rng, event_outbox.REPLICATION)
+        ),
+        scans=ReplicationScans(path.documents, node.clock),
     )
-    writes = WriteOperations(cluster, path.body_writer, buckets, encrypter, commits, reader, quotas)
-    revisions = MetadataUpdates(
-        cluster,
-        path.writer,
-        buckets,
-        shared_data,
-        path.relocator,
-        versions,
-        object_lock,
-        reader,
-        queue,
-    )
-    scans = ReplicationScans(path.documents, node.clock)
-    log = get_logger("holdfast.access_log")
-    return ObjectStore(
-        UseCases(
-            buckets=BucketOperations(cluster, path.lister, buckets, uploads, usages),
-            lister=path.lister,
-            version_lister=VersionLister(path.lister),
-            reads=ReadOperations(cluster, path.lookup, versions, reader),
-            writes=writes,
-            uploads=MultipartOperations(buckets, multipart, uploads, commits, reader, quotas),
-            deletes=DeleteOperations(cluster, buckets, removals, versions, commits, object_lock),
-            revisions=revisions,
-            cold=ColdStorageOperations(cluster, path.body_writer, versions, reader, revisions),
-            events=EventQueue(cluster, buckets, versions, events, scans, queue, revisions),
-            access_log=AccessLog(writes.deliver, node.clock, node.rng, node.metrics.buckets, log),
-        )
-    )
+    deliver, log = WriteOperations(deps).deliver, get_logger("holdfast.access_log")
+    return ObjectStore(deps, AccessLog(deliver, node.clock, node.rng, node.metrics.buckets, log))

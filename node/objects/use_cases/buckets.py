@@ -1,35 +1,42 @@
-"""Lists, configures and deletes buckets."""
+"""Creates, configures, lists and deletes buckets, and lists their contents."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 
 from node.buckets.encryption import defaults_to_vault, require_vault_feature_level
-from node.buckets.listing import Lister, Slots
-from node.buckets.registry import BucketRegistry
-from node.buckets.usage import UsageReader
+from node.buckets.listing import Slots
 from node.errors import HoldfastError, NoSuchBucket
-from node.model.buckets import BucketInfo
+from node.model.buckets import NO_SETTINGS, BucketInfo, BucketUsage
 from node.model.encryption import DEFAULT_ENCRYPTION
-from node.objects.upload_records import UploadRecords
-from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
+from node.model.listings import Listing, VersionListing
+from node.objects.use_cases.base import StoreOperations
+from node.quorum.erasure_sets import SYSTEM_BUCKET
 
 
-@dataclass(frozen=True, slots=True)
-class BucketOperations:
-    cluster: Cluster
-    lister: Lister
-    buckets: BucketRegistry
-    uploads: UploadRecords
-    usages: UsageReader
+class BucketOperations(StoreOperations):
+    def known_bucket(self, bucket: str, *, deadline: float) -> Awaitable[BucketInfo]:
+        """Returns the bucket from this node's cache, at most BUCKET_CACHE_S old."""
+        return self.deps.buckets.get(bucket, deadline=deadline)
+
+    async def head_bucket(self, bucket: str, *, deadline: float) -> BucketInfo:
+        return await self.deps.buckets.get(bucket, fresh=True, deadline=deadline)
+
+    async def create_bucket(
+        self, bucket: str, owner: str, *, settings: Mapping[str, str] = NO_SETTINGS, deadline: float
+    ) -> BucketInfo:
+        return await self.deps.buckets.create(bucket, owner, settings, deadline=deadline)
+
+    async def usage(self, buckets: Sequence[str], *, deadline: float) -> dict[str, BucketUsage]:
+        """Returns the usage of the named buckets, existing or not. Raises QuorumLost if too few drives report it."""
+        return await self.deps.usages.of(buckets, deadline=deadline)
 
     async def list_buckets(self, *, deadline: float) -> tuple[BucketInfo, ...]:
         names = []
         cursor = b""
         while True:
-            entries, end = await self.lister.entries(
+            entries, end = await self.deps.lister.entries(
                 SYSTEM_BUCKET, prefix=b"buckets/", after=cursor, limit=1000, deadline=deadline
             )
             names += [entry.key.decode().removeprefix("buckets/") for entry in entries]
@@ -39,7 +46,7 @@ class BucketOperations:
         found = []
         for name in names:
             try:
-                found.append(await self.buckets.get(name, deadline=deadline))
+                found.append(await self.deps.buckets.get(name, deadline=deadline))
             except NoSuchBucket:
                 continue  # deleted since it was listed
         return tuple(found)
@@ -52,18 +59,64 @@ class BucketOperations:
         at_once: bool = False,
         deadline: float,
     ) -> BucketInfo:
+        """Applies `change` to a copy of the bucket's settings, repeating it after a concurrent update.
+
+        With `at_once`, no write under the old settings is acknowledged after this returns.
+        """
+
         def checked(settings: dict[str, str]) -> None:
             before = settings.get(DEFAULT_ENCRYPTION)
             change(settings)
             if settings.get(DEFAULT_ENCRYPTION) != before and defaults_to_vault(settings):
-                require_vault_feature_level(self.cluster.supports)
+                require_vault_feature_level(self.deps.cluster.supports)
 
-        return await self.buckets.configure(bucket, checked, at_once=at_once, deadline=deadline)
+        return await self.deps.buckets.configure(
+            bucket, checked, at_once=at_once, deadline=deadline
+        )
 
     async def delete_bucket(self, bucket: str, *, deadline: float) -> None:
         async def is_empty(only: Slots | None) -> bool:
-            return not await self.lister.any_key(bucket, markers=True, only=only, deadline=deadline)
+            return not await self.deps.lister.any_key(
+                bucket, markers=True, only=only, deadline=deadline
+            )
 
-        generation = await self.buckets.delete(bucket, is_empty, deadline=deadline)
+        generation = await self.deps.buckets.delete(bucket, is_empty, deadline=deadline)
         with suppress(HoldfastError):  # node.objects.upload_sweep cleans up the rest
-            await self.uploads.sweep_bucket(bucket, generation)
+            await self.deps.uploads.sweep_bucket(bucket, generation)
+
+    async def list_objects(
+        self,
+        bucket: str,
+        *,
+        prefix: str = "",
+        delimiter: str = "",
+        after: str = "",
+        limit: int = 1000,
+        deadline: float,
+    ) -> Listing:
+        await self.deps.buckets.get(bucket, deadline=deadline)
+        return await self.deps.lister.page(
+            bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit, deadline=deadline
+        )
+
+    async def list_versions(
+        self,
+        bucket: str,
+        *,
+        prefix: str = "",
+        delimiter: str = "",
+        after: str = "",
+        after_version: str = "",
+        limit: int = 1000,
+        deadline: float,
+    ) -> VersionListing:
+        await self.deps.buckets.get(bucket, deadline=deadline)
+        return await self.deps.version_lister.page(
+            bucket,
+            prefix=prefix,
+            delimiter=delimiter,
+            after=after,
+            after_version=after_version,
+            limit=limit,
+            deadline=deadline,
+        )

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 
 from node.errors import (
     ClientError,
@@ -19,30 +18,22 @@ from node.errors import (
 from node.limits import SYNC_BUDGET_S
 from node.model import cold_storage
 from node.model.objects import ObjectReader
-from node.objects.reader import Reader
 from node.objects.use_cases.metadata import MetadataUpdates
-from node.objects.versions import PlacedKey, Versions
+from node.objects.versions import PlacedKey
 from node.protocol import record as records
 from node.protocol.record import Part, Record
-from node.quorum.erasure_sets import Cluster, SetView
+from node.quorum.erasure_sets import SetView
 from node.quorum.lookup import LookupResult
-from node.shards.body_writer import BodyWriter, StoredBody
+from node.shards.body_writer import StoredBody
 from node.shards.upload_bodies import CopySourceBody
 
 
-@dataclass(frozen=True, slots=True)
-class ColdStorageOperations:
+class ColdStorageOperations(MetadataUpdates):
     """Cold storage operations on one version. `version` is a version id or "null"."""
 
-    cluster: Cluster
-    body_writer: BodyWriter
-    versions: Versions
-    reader: Reader
-    revisions: MetadataUpdates
-
     async def _find(self, bucket: str, key: str, version: str, deadline: float) -> LookupResult:
-        placed = PlacedKey(self.cluster.view(bucket, key), bucket, key)
-        found = await self.versions.find(placed, version, inline=True, deadline=deadline)
+        placed = PlacedKey(self.deps.cluster.view(bucket, key), bucket, key)
+        found = await self.deps.versions.find(placed, version, inline=True, deadline=deadline)
         if found is None or found.record is None:
             raise NoSuchVersion(key=key, VersionId=version)
         return found
@@ -51,7 +42,7 @@ class ColdStorageOperations:
         """Opens the version's data without decrypting it, so that encrypted data leaves the cluster encrypted."""
         found = await self._find(bucket, key, version, deadline)
         assert found.record is not None
-        return await self.reader.stored(found, 0, found.record.size, deadline=deadline)
+        return await self.deps.reader.stored(found, 0, found.record.size, deadline=deadline)
 
     async def rewrite_record(
         self,
@@ -64,7 +55,7 @@ class ColdStorageOperations:
         staged: frozenset[int] | None = None,
     ) -> Record:
         """Replaces the version's record with `change(record)`. Errors of `change` reach the caller."""
-        return await self.revisions.revise_found(
+        return await self.revise_found(
             bucket,
             key,
             lambda: self._find(bucket, key, version, deadline),
@@ -93,13 +84,13 @@ class ColdStorageOperations:
         )
         # If this node fails, node.object_jobs.cold_storage finishes the restore.
         if cold_storage.is_remote_only(record):
-            self.cluster.spawn(self._restore_in_background(bucket, key, version))
+            self.deps.cluster.spawn(self._restore_in_background(bucket, key, version))
         return not cold_storage.is_remote_only(record)
 
     async def _restore_in_background(self, bucket: str, key: str, version: str) -> None:
         with suppress(HoldfastError):
             await self.restore_data(
-                bucket, key, version, deadline=self.cluster.clock.monotonic() + SYNC_BUDGET_S
+                bucket, key, version, deadline=self.deps.cluster.clock.monotonic() + SYNC_BUDGET_S
             )
 
     async def restore_data(self, bucket: str, key: str, version: str, *, deadline: float) -> None:
@@ -110,9 +101,9 @@ class ColdStorageOperations:
         location, until_s = cold_storage.location_of(remote), cold_storage.restore_expiry(remote)
         if location is None or until_s is None or not cold_storage.is_remote_only(remote):
             raise PreconditionFailed()
-        view = self.cluster.view(bucket, key)
+        view = self.deps.cluster.view(bucket, key)
         geometry = view.geometry_for(bucket)
-        rotation = self.cluster.rotation(view, bucket, key)
+        rotation = self.deps.cluster.rotation(view, bucket, key)
         stored: list[StoredBody] = []
         parts: list[Part] = []
         begin = 0
@@ -121,10 +112,10 @@ class ColdStorageOperations:
                 if not part.size:
                     parts.append(part)
                     continue
-                reading = await self.reader.stored(
+                reading = await self.deps.reader.stored(
                     found, begin, begin + part.size, deadline=deadline
                 )
-                one = await self.body_writer.store(
+                one = await self.deps.body_writer.store(
                     view,
                     geometry,
                     rotation,
@@ -161,7 +152,7 @@ class ColdStorageOperations:
                 version,
                 here,
                 staged=frozenset.intersection(*slots) if slots else None,
-                deadline=self.cluster.clock.monotonic() + SYNC_BUDGET_S,
+                deadline=self.deps.cluster.clock.monotonic() + SYNC_BUDGET_S,
             )
         except (ClientError, LockContended, QuorumLost, Undecided):  # no record references them
             self._abandon(view, stored)
@@ -169,4 +160,4 @@ class ColdStorageOperations:
 
     def _abandon(self, view: SetView, stored: Sequence[StoredBody]) -> None:
         for one in stored:
-            self.body_writer.abandon(view, one)
+            self.deps.body_writer.abandon(view, one)

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Protocol
 
-from node.buckets.registry import BucketRegistry, retry_if_bucket_stale
+from node.buckets.registry import retry_if_bucket_stale
 from node.errors import HoldfastError, PreconditionFailed
 from node.model.buckets import NO_SETTINGS, BucketInfo
 from node.model.conditions import check_write, write_condition
@@ -14,14 +13,11 @@ from node.model.objects import NO_CONDITIONS, Conditions, DeleteResult, Deletion
 from node.model.protection import OBJECT_LOCK
 from node.model.replication import LOCAL_ONLY
 from node.model.versions import NULL, VERSIONING
-from node.objects.batch_delete import BatchDeleter
 from node.objects.batch_delete_entry import BatchEntry
-from node.objects.commits import ObjectCommitter
-from node.objects.object_lock import ObjectLock
-from node.objects.versions import PlacedKey, Versions
+from node.objects.use_cases.base import StoreOperations
+from node.objects.versions import PlacedKey
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
-from node.quorum.erasure_sets import Cluster
 
 
 class ExpiringVersion(Protocol):
@@ -37,16 +33,8 @@ class ExpiringVersion(Protocol):
     def still(self) -> Callable[[Record, bool], bool]: ...
 
 
-@dataclass(frozen=True, slots=True)
-class DeleteOperations:
+class DeleteOperations(StoreOperations):
     """Writes a delete marker or tombstone for a key, or removes a version by its id."""
-
-    cluster: Cluster
-    buckets: BucketRegistry
-    removals: BatchDeleter
-    versions: Versions
-    commits: ObjectCommitter
-    object_lock: ObjectLock
 
     async def delete(
         self,
@@ -59,8 +47,12 @@ class DeleteOperations:
         system: Mapping[str, str] = NO_SETTINGS,
         deadline: float,
     ) -> Record | None:
-        info = await self.buckets.get(bucket, deadline=deadline)
-        view = self.cluster.view(bucket, key)
+        """Returns the delete marker or tombstone that was written, or the version that was deleted by id.
+
+        `system` annotates the marker. Deleting a missing key succeeds. A locked version raises Protected.
+        """
+        info = await self.deps.buckets.get(bucket, deadline=deadline)
+        view = self.deps.cluster.view(bucket, key)
         if version and (VERSIONING in info.settings or version != NULL):
             placed = PlacedKey(view, bucket, key)
 
@@ -74,13 +66,13 @@ class DeleteOperations:
             if gone is None:
                 check_write(None, conditions)
             return gone
-        now_ns = int(self.cluster.clock.now() * 1e9)
+        now_ns = int(self.deps.cluster.clock.now() * 1e9)
 
         def make(epoch: bytes, base: bytes) -> Record:
             gone = records.tombstone(epoch, base, now_ns, info.generation)
             return records.replace(gone, system=dict(system)) if system else gone
 
-        return await self.commits.commit(
+        return await self.deps.commits.commit(
             view,
             info,
             key,
@@ -100,19 +92,19 @@ class DeleteOperations:
         deadline: float,
     ) -> bool:
         """Deletes a version if `still(record, is_current)` is true. Otherwise raises PreconditionFailed."""
-        info = await self.buckets.get(bucket, deadline=deadline)
-        view = self.cluster.view(bucket, key)
+        info = await self.deps.buckets.get(bucket, deadline=deadline)
+        view = self.deps.cluster.view(bucket, key)
         if version:
             placed = PlacedKey(view, bucket, key)
             gone = await self._delete_version(placed, info, version, False, deadline, still)
             return gone is not None
-        now_ns = int(self.cluster.clock.now() * 1e9)
+        now_ns = int(self.deps.cluster.clock.now() * 1e9)
 
         def condition(existing: Record | None) -> None:
             if existing is None or not still(existing, True):
                 raise PreconditionFailed()
 
-        await self.commits.commit(
+        await self.deps.commits.commit(
             view,
             info,
             key,
@@ -127,7 +119,8 @@ class DeleteOperations:
     async def delete_all(
         self, bucket: str, deletions: Sequence[Deletion], *, deadline: float
     ) -> list[DeleteResult]:
-        info = await self.buckets.get(bucket, deadline=deadline)
+        """Runs the deletions in order, with batched commits."""
+        info = await self.deps.buckets.get(bucket, deadline=deadline)
 
         def removal(one: Deletion) -> BatchEntry:
             def check(existing: Record | None, _current: bool) -> None:
@@ -150,13 +143,15 @@ class DeleteOperations:
                 bypass_governance=one.bypass_governance,
             )
 
-        return await self.removals.all(info, [removal(one) for one in deletions], deadline=deadline)
+        return await self.deps.batch_deleter.all(
+            info, [removal(one) for one in deletions], deadline=deadline
+        )
 
     async def expire_all(
         self, bucket: str, expiries: Sequence[ExpiringVersion], *, deadline: float
     ) -> list[HoldfastError | None]:
         """Expires each version. Returns None or the error for each."""
-        info = await self.buckets.get(bucket, deadline=deadline)
+        info = await self.deps.buckets.get(bucket, deadline=deadline)
 
         def removal(one: ExpiringVersion) -> BatchEntry:
             def check(existing: Record | None, current: bool) -> None:
@@ -174,7 +169,7 @@ class DeleteOperations:
                 key=one.key, version=one.version, check=check, alone=alone, system=LOCAL_ONLY
             )
 
-        outcomes = await self.removals.all(
+        outcomes = await self.deps.batch_deleter.all(
             info, [removal(one) for one in expiries], deadline=deadline
         )
         return [one if isinstance(one, HoldfastError) else None for one in outcomes]
@@ -188,7 +183,7 @@ class DeleteOperations:
         deadline: float,
         still: Callable[[Record, bool], bool] = lambda record, current: True,
     ) -> Record | None:
-        lock = self.object_lock
+        lock = self.deps.object_lock
 
         async def check(record: Record, current: bool) -> None:
             if not still(record, current):
@@ -198,11 +193,13 @@ class DeleteOperations:
             )
 
         gone = await retry_if_bucket_stale(
-            self.buckets,
+            self.deps.buckets,
             info,
-            lambda known: self.versions.delete(placed, known, version, check, deadline=deadline),
+            lambda known: self.deps.versions.delete(
+                placed, known, version, check, deadline=deadline
+            ),
             deadline=deadline,
         )
         if gone is not None and OBJECT_LOCK in info.settings:
-            self.cluster.spawn(lock.forget(placed.bucket, placed.key, gone, deadline=deadline))
+            self.deps.cluster.spawn(lock.forget(placed.bucket, placed.key, gone, deadline=deadline))
         return gone

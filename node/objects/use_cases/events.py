@@ -5,35 +5,20 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 
-from node.buckets.event_outbox import Outbox
-from node.buckets.registry import BucketRegistry
-from node.buckets.replication_scans import ReplicationScans
 from node.errors import HoldfastError, NoSuchBucket, NoSuchVersion
 from node.limits import EVENTS_WRITE_S
 from node.model.buckets import BucketInfo
 from node.model.notifications import NOTIFICATION, RequestOrigin, events_of, is_removed_version
-from node.model.replication import REPLICATION
+from node.model.replication import REPLICATION, ResyncScan
 from node.objects.use_cases.metadata import MetadataUpdates
-from node.objects.use_cases.replication import ReplicationQueue
-from node.objects.versions import PlacedKey, Versions
+from node.objects.versions import PlacedKey
 from node.protocol.record import Record
-from node.quorum.erasure_sets import Cluster
 from node.quorum.lookup import LookupResult
 
 
-@dataclass(frozen=True, slots=True)
-class EventQueue:
+class EventQueue(MetadataUpdates):
     """Adds events and versions to the outboxes. node.object_jobs.event_delivery sends them."""
-
-    cluster: Cluster
-    buckets: BucketRegistry
-    versions: Versions
-    outbox: Outbox
-    walks: ReplicationScans
-    queue: ReplicationQueue
-    revisions: MetadataUpdates
 
     async def announce(
         self,
@@ -48,19 +33,19 @@ class EventQueue:
         """Durably queues the notifications and replication that the bucket requests, or raises Unavailable."""
         is_old = is_removed_version(event, record)  # written long ago, so its generation is old
         if not is_old and REPLICATION in record.system:
-            await self.queue.enqueue(bucket, key, record)
+            await self.deps.replication.enqueue(bucket, key, record)
         info = known
         if info is None or is_old or info.generation != record.bucket_generation:
-            deadline = self.cluster.clock.monotonic() + EVENTS_WRITE_S
+            deadline = self.deps.cluster.clock.monotonic() + EVENTS_WRITE_S
             try:
-                info = await self.buckets.get(
+                info = await self.deps.buckets.get(
                     bucket, fresh=is_old, generation=record.bucket_generation, deadline=deadline
                 )
             except NoSuchBucket:
                 return  # the bucket and its notification settings were deleted after the write
         if NOTIFICATION in info.settings:
-            events = events_of(info, key, event, record, origin, self.cluster.clock.now())
-            await self.outbox.add(tuple(events))
+            events = events_of(info, key, event, record, origin, self.deps.cluster.clock.now())
+            await self.deps.outbox.add(tuple(events))
 
     async def announce_all(
         self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: RequestOrigin
@@ -68,26 +53,26 @@ class EventQueue:
         """Queues many (key, event, record) entries. Returns the errors, keyed like `written`."""
         if not written:
             return {}
-        deadline = self.cluster.clock.monotonic() + EVENTS_WRITE_S
+        deadline = self.deps.cluster.clock.monotonic() + EVENTS_WRITE_S
         await asyncio.gather(
             *(
-                self.queue.enqueue(bucket, key, record)
+                self.deps.replication.enqueue(bucket, key, record)
                 for key, event, record in written.values()
                 if not is_removed_version(event, record)
             )
         )
         try:
-            info = await self.buckets.get(bucket, fresh=True, deadline=deadline)
+            info = await self.deps.buckets.get(bucket, fresh=True, deadline=deadline)
             if NOTIFICATION not in info.settings:
                 return {}
         except NoSuchBucket:
             return {}
         except HoldfastError as error:
             return dict.fromkeys(written, error)
-        now_s = self.cluster.clock.now()
+        now_s = self.deps.cluster.clock.now()
         kept = await asyncio.gather(
             *(
-                self.outbox.add(tuple(events_of(info, *what, origin, now_s)))
+                self.deps.outbox.add(tuple(events_of(info, *what, origin, now_s)))
                 for what in written.values()
             ),
             return_exceptions=True,
@@ -107,11 +92,16 @@ class EventQueue:
         """Stores the replication status in the record of a version or delete marker."""
 
         async def find() -> LookupResult:
-            placed = PlacedKey(self.cluster.view(bucket, key), bucket, key)
-            found = await self.versions.find(placed, version, inline=True, deadline=deadline)
+            placed = PlacedKey(self.deps.cluster.view(bucket, key), bucket, key)
+            found = await self.deps.versions.find(placed, version, inline=True, deadline=deadline)
             if found is None:
                 raise NoSuchVersion(key=key, VersionId=version)
             return found
 
         with suppress(NoSuchVersion):  # deleted meanwhile
-            await self.revisions.revise_found(bucket, key, find, note, deadline=deadline)
+            await self.revise_found(bucket, key, find, note, deadline=deadline)
+
+    async def resync(self, bucket: str, *, deadline: float) -> ResyncScan:
+        """Starts replicating all versions that match the bucket's rules and are missing at their destinations."""
+        await self.deps.buckets.get(bucket, fresh=True, deadline=deadline)
+        return await self.deps.scans.begin(bucket, everything=True, deadline=deadline)

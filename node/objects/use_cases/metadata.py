@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
-from dataclasses import dataclass
 
-from node.buckets.registry import BucketRegistry, write_with_bucket_retry
+from node.buckets.registry import write_with_bucket_retry
 from node.errors import LockContended
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
@@ -15,31 +14,15 @@ from node.model.objects import Subresource
 from node.model.protection import Protection
 from node.model.replication_changes import differences, mark_changed
 from node.model.versions import public_id
-from node.objects.metadata_commits import MetadataCommitter, Shards
-from node.objects.object_lock import ObjectLock
-from node.objects.reader import Reader
-from node.objects.use_cases.replication import ReplicationQueue
-from node.objects.versions import PlacedKey, Versions, split_noncurrent_name
+from node.objects.metadata_commits import Shards
+from node.objects.use_cases.base import StoreOperations
+from node.objects.versions import PlacedKey, split_noncurrent_name
 from node.protocol import record as records
 from node.protocol.record import Record
-from node.quorum.coordinator import Coordinator
-from node.quorum.erasure_sets import Cluster
 from node.quorum.lookup import LookupResult
-from node.repair.relocate import Relocator
 
 
-@dataclass(frozen=True, slots=True)
-class MetadataUpdates:
-    cluster: Cluster
-    writer: Coordinator
-    buckets: BucketRegistry
-    shared_data: MetadataCommitter
-    relocator: Relocator
-    versions: Versions
-    object_lock: ObjectLock
-    reader: Reader
-    queue: ReplicationQueue
-
+class MetadataUpdates(StoreOperations):
     async def revise(
         self,
         bucket: str,
@@ -49,6 +32,10 @@ class MetadataUpdates:
         version: str = "",
         deadline: float,
     ) -> Record:
+        """Rewrites an object's record (tags, ACL) and keeps its data.
+
+        `change` runs again after a concurrent write. If it raises, nothing is written.
+        """
         return await self._apply(bucket, key, change, set(), version, deadline)
 
     async def _apply(
@@ -61,17 +48,17 @@ class MetadataUpdates:
         deadline: float,
     ) -> Record:
         """Applies and replicates a client's change. `aspects` lists changes that the record does not show."""
-        info = await self.buckets.get(bucket, deadline=deadline)
+        info = await self.deps.buckets.get(bucket, deadline=deadline)
 
         async def find() -> LookupResult:
-            return await self.reader.find(bucket, key, version, inline=True, deadline=deadline)
+            return await self.deps.reader.find(bucket, key, version, inline=True, deadline=deadline)
 
         def replicated(existing: Record) -> Record:
             new = change(existing)
             return mark_changed(new, differences(existing, new) | set(aspects), info.settings)
 
         record = await self.revise_found(bucket, key, find, replicated, deadline=deadline)
-        await self.queue.enqueue(bucket, key, record)
+        await self.deps.replication.enqueue(bucket, key, record)
         return record
 
     async def revise_found(
@@ -88,13 +75,13 @@ class MetadataUpdates:
 
         If the new record references new shard files, `staged` lists the slots that hold them.
         """
-        info = await self.buckets.get(bucket, deadline=deadline)
-        view = self.cluster.view(bucket, key)
+        info = await self.deps.buckets.get(bucket, deadline=deadline)
+        view = self.deps.cluster.view(bucket, key)
         for _attempt in range(COMMIT_ATTEMPTS):
             found = await find()
             name = records.split_catalog_key(found.key)
             if found.view.index != view.index:  # relocate the data first
-                await self.relocator.migrate(
+                await self.deps.relocator.migrate(
                     name, view, found.view, (bucket, key), deadline=deadline
                 )
                 continue
@@ -119,14 +106,14 @@ class MetadataUpdates:
         revised = change(read)
         if name[0] != info.name:
             bucket, key, _place = split_noncurrent_name(name[1])
-            placed = PlacedKey(self.cluster.view(bucket, key), bucket, key)
-            await self.versions.cancel_promotion(placed, read, deadline=deadline)
-            info = await self.buckets.get(name[0], deadline=deadline)
+            placed = PlacedKey(self.deps.cluster.view(bucket, key), bucket, key)
+            await self.deps.versions.cancel_promotion(placed, read, deadline=deadline)
+            info = await self.deps.buckets.get(name[0], deadline=deadline)
 
         async def commit(shards: Shards | None) -> Record:
             written = await write_with_bucket_retry(
-                self.writer,
-                self.buckets,
+                self.deps.writer,
+                self.deps.buckets,
                 view,
                 info,
                 name[1],
@@ -139,7 +126,13 @@ class MetadataUpdates:
             assert written is not None
             return written
 
-        return await self.shared_data.commit(found, found.key, commit, deadline=deadline)
+        return await self.deps.shared_data.commit(found, found.key, commit, deadline=deadline)
+
+    async def protection(
+        self, bucket: str, key: str, record: Record, *, deadline: float
+    ) -> Protection:
+        """Returns the version's retention and legal hold."""
+        return await self.deps.object_lock.read(bucket, key, record, deadline=deadline)
 
     async def protect(
         self,
@@ -151,8 +144,12 @@ class MetadataUpdates:
         version: str = "",
         deadline: float,
     ) -> Protection:
+        """Changes retention or legal hold. After it returns, no unfinished delete finds the version unprotected."""
+
         async def find() -> Record:
-            found = await self.reader.find(bucket, key, version, inline=False, deadline=deadline)
+            found = await self.deps.reader.find(
+                bucket, key, version, inline=False, deadline=deadline
+            )
             assert found.record is not None
             return with_original_parts(found.record)
 
@@ -160,4 +157,6 @@ class MetadataUpdates:
             known = public_id(record)
             await self._apply(bucket, key, lambda existing: existing, {aspect}, known, deadline)
 
-        return await self.object_lock.change(bucket, key, find, touch, change, deadline=deadline)
+        return await self.deps.object_lock.change(
+            bucket, key, find, touch, change, deadline=deadline
+        )

@@ -3,39 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
-from node.buckets.quota import Quotas
-from node.buckets.registry import BucketRegistry
 from node.errors import CodedError, PreconditionFailed
 from node.model.conditions import check_copy_source, write_condition
-from node.model.listings import CompletedPart, PartInfo, UploadInfo
+from node.model.listings import CompletedPart, PartInfo, PartListing, UploadInfo, UploadListing
 from node.model.objects import NO_CONDITIONS, Body, ByteRange, Conditions, NewObject
 from node.model.versions import VERSIONING, client_visible_id
-from node.objects.commits import ObjectCommitter
-from node.objects.multipart import Multipart
-from node.objects.reader import Reader, resolve_range
-from node.objects.upload_records import UploadRecords
+from node.objects.reader import resolve_range
+from node.objects.use_cases.base import StoreOperations
 from node.protocol import epoch as ep
 from node.protocol.record import Record
 from node.quorum.erasure_sets import SetView
 from node.shards.upload_bodies import CopySourceBody
 
 
-@dataclass(frozen=True, slots=True)
-class MultipartOperations:
-    buckets: BucketRegistry
-    multipart: Multipart
-    uploads: UploadRecords
-    commits: ObjectCommitter
-    reader: Reader
-    quotas: Quotas
-
+class MultipartOperations(StoreOperations):
     async def create_upload(
         self, bucket: str, key: str, new: NewObject, *, deadline: float
     ) -> UploadInfo:
-        info = await self.buckets.get(bucket, deadline=deadline)
-        return await self.multipart.create(info, key, new, deadline=deadline)
+        info = await self.deps.buckets.get(bucket, deadline=deadline)
+        return await self.deps.multipart.create(info, key, new, deadline=deadline)
 
     async def upload_part(
         self,
@@ -48,9 +36,9 @@ class MultipartOperations:
         customer_key: bytes = b"",
         deadline: float,
     ) -> PartInfo:
-        info = await self.buckets.get(bucket, deadline=deadline)
-        await self.quotas.admit(info, body.size, objects=0, deadline=deadline)
-        return await self.multipart.upload_part(
+        info = await self.deps.buckets.get(bucket, deadline=deadline)
+        await self.deps.quotas.admit(info, body.size, objects=0, deadline=deadline)
+        return await self.deps.multipart.upload_part(
             bucket, key, upload_id, number, body, customer_key, deadline=deadline
         )
 
@@ -70,9 +58,7 @@ class MultipartOperations:
         source_conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> PartInfo:
-        found = await self.reader.find(
-            source_bucket, source_key, source_version, inline=True, deadline=deadline
-        )
+        found = await self._find_copy_source(source_bucket, source_key, source_version, deadline)
         source = found.record
         assert source is not None
         check_copy_source(source, source_conditions)
@@ -82,7 +68,9 @@ class MultipartOperations:
                 f"Range specified is not valid for source object of size: {source.size}",
             )
         start, end = resolve_range(source, byte_range, None)
-        reading = await self.reader.open(found, start, end, source_customer_key, deadline=deadline)
+        reading = await self.deps.reader.open(
+            found, start, end, source_customer_key, deadline=deadline
+        )
         try:
             part = await self.upload_part(
                 bucket,
@@ -111,7 +99,9 @@ class MultipartOperations:
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
-        info = await self.buckets.get(bucket, deadline=deadline)
+        """Assembles the object. Validates `checksums`, their `kind` (COMPOSITE or FULL_OBJECT) and `size`, if given."""
+        await self._fetch_for_conditions(bucket, key, conditions, deadline)
+        info = await self.deps.buckets.get(bucket, deadline=deadline)
         wanted = write_condition(conditions)
 
         def once(existing: Record | None) -> None:
@@ -125,8 +115,8 @@ class MultipartOperations:
             view: SetView, make: Callable[[bytes, bytes], Record], deadline: float
         ) -> Record:
             counts = make(ep.ZERO, ep.ZERO).size  # parts count towards the quota from now on
-            await self.quotas.admit(info, counts, deadline=deadline)
-            written = await self.commits.commit(
+            await self.deps.quotas.admit(info, counts, deadline=deadline)
+            written = await self.deps.commits.commit(
                 view,
                 info,
                 key,
@@ -137,7 +127,7 @@ class MultipartOperations:
             assert written is not None
             return written
 
-        return await self.multipart.complete(
+        return await self.deps.multipart.complete(
             info,
             key,
             upload_id,
@@ -147,5 +137,46 @@ class MultipartOperations:
             kind=kind,
             size=size,
             customer_key=customer_key,
+            deadline=deadline,
+        )
+
+    async def abort_upload(self, bucket: str, key: str, upload_id: str, *, deadline: float) -> None:
+        await self.deps.buckets.get(bucket, deadline=deadline)
+        await self.deps.multipart.abort(bucket, key, upload_id, deadline=deadline)
+
+    async def list_parts(
+        self,
+        bucket: str,
+        key: str,
+        upload_id: str,
+        *,
+        after: int = 0,
+        limit: int = 1000,
+        deadline: float,
+    ) -> PartListing:
+        await self.deps.buckets.get(bucket, deadline=deadline)
+        return await self.deps.uploads.list_parts(
+            bucket, key, upload_id, after=after, limit=limit, deadline=deadline
+        )
+
+    async def list_uploads(
+        self,
+        bucket: str,
+        *,
+        prefix: str = "",
+        delimiter: str = "",
+        after_key: str = "",
+        after_upload_id: str = "",
+        limit: int = 1000,
+        deadline: float,
+    ) -> UploadListing:
+        await self.deps.buckets.get(bucket, deadline=deadline)
+        return await self.deps.uploads.list_uploads(
+            bucket,
+            prefix=prefix,
+            delimiter=delimiter,
+            after_key=after_key,
+            after_upload_id=after_upload_id,
+            limit=limit,
             deadline=deadline,
         )

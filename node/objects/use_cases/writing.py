@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 
-from node.buckets.encryption import Encrypter, ObjectKey
-from node.buckets.quota import QUOTA, Quotas
-from node.buckets.registry import BucketRegistry
+from node.buckets.encryption import ObjectKey
+from node.buckets.quota import QUOTA
 from node.errors import (
     ClientError,
     CodedError,
@@ -22,30 +20,18 @@ from node.model.buckets import BucketInfo
 from node.model.checksums import ALGORITHMS, DEFAULT
 from node.model.cold_storage import headers_without_storage_state
 from node.model.conditions import check_copy_source, write_condition
-from node.model.encryption import DEFAULT_ENCRYPTION, SEALS, Encryption
+from node.model.encryption import DEFAULT_ENCRYPTION, SEALS, Encryption, Method
 from node.model.objects import NO_CONDITIONS, Body, Conditions, NewObject
-from node.objects.commits import ObjectCommitter
-from node.objects.reader import Reader
+from node.objects.use_cases.base import StoreOperations
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
-from node.quorum.erasure_sets import Cluster
-from node.shards.body_writer import BodyWriter
 from node.shards.upload_bodies import BytesBody, CopySourceBody
 
 PLAIN_TEXT = NewObject(headers={"content-type": "text/plain"})
 _DEFAULT_ONLY = frozenset({DEFAULT})  # checksums that every node supports
 
 
-@dataclass(frozen=True, slots=True)
-class WriteOperations:
-    cluster: Cluster
-    body_writer: BodyWriter
-    buckets: BucketRegistry
-    encrypter: Encrypter
-    commits: ObjectCommitter
-    reader: Reader
-    quotas: Quotas
-
+class WriteOperations(StoreOperations):
     async def put(
         self,
         bucket: str,
@@ -57,14 +43,16 @@ class WriteOperations:
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
-        budget_s = deadline - self.cluster.clock.monotonic()
+        if conditions is not NO_CONDITIONS:
+            await self._fetch_for_conditions(bucket, key, conditions, deadline)
+        budget_s = deadline - self.deps.cluster.clock.monotonic()
         body.want(self._supported_checksum(body.checksum))
-        info = known or await self.buckets.get(bucket, deadline=deadline)
+        info = known or await self.deps.buckets.get(bucket, deadline=deadline)
         if QUOTA in info.settings:
-            await self.quotas.admit(info, body.size, deadline=deadline)
+            await self.deps.quotas.admit(info, body.size, deadline=deadline)
         object_key = None
         if new.encryption or DEFAULT_ENCRYPTION in info.settings:
-            object_key = await self.encrypter.new_key(info, new.encryption, provisional=True)
+            object_key = await self.deps.encrypter.new_key(info, new.encryption, provisional=True)
         return await self._write(info, key, body, new, object_key, conditions, budget_s)
 
     async def copy(
@@ -82,11 +70,11 @@ class WriteOperations:
         conditions: Conditions = NO_CONDITIONS,
         deadline: float,
     ) -> Record:
-        budget_s = deadline - self.cluster.clock.monotonic()
-        info = await self.buckets.get(bucket, deadline=deadline)
-        found = await self.reader.find(
-            source_bucket, source_key, source_version, inline=True, deadline=deadline
-        )
+        """Copies an object. `describe` returns the copy's metadata or raises; by default the source's is used."""
+        await self._fetch_for_conditions(bucket, key, conditions, deadline)
+        budget_s = deadline - self.deps.cluster.clock.monotonic()
+        info = await self.deps.buckets.get(bucket, deadline=deadline)
+        found = await self._find_copy_source(source_bucket, source_key, source_version, deadline)
         assert found.record is not None
         source = records.replace(found.record, headers=headers_without_storage_state(found.record))
         check_copy_source(source, source_conditions)
@@ -100,12 +88,12 @@ class WriteOperations:
                 "The specified copy source is larger than the maximum allowable size for a copy source: "
                 f"{MAX_PUT_BYTES}",
             )
-        await self.quotas.admit(info, source.size, deadline=deadline)
-        reading = await self.reader.open(
+        await self.deps.quotas.admit(info, source.size, deadline=deadline)
+        reading = await self.deps.reader.open(
             found, 0, source.size, source_customer_key, deadline=deadline
         )
         try:
-            object_key = await self.encrypter.new_key(info, encryption, provisional=True)
+            object_key = await self.deps.encrypter.new_key(info, encryption, provisional=True)
             body = CopySourceBody(reading)
             requested = new.checksum_algorithm
             for algorithm in (requested,) if requested else tuple(source.checksums) or ("",):
@@ -124,14 +112,18 @@ class WriteOperations:
         new: NewObject = PLAIN_TEXT,
     ) -> Record:
         """Writes an access log or inventory file. Raises NoSuchBucket if another owner has recreated the bucket."""
-        info = await self.buckets.get(bucket, deadline=deadline)
+        info = await self.deps.buckets.get(bucket, deadline=deadline)
         if info.owner != owner:
             raise NoSuchBucket(bucket=bucket)
         return await self.put(bucket, key, BytesBody(data), new, known=info, deadline=deadline)
 
+    async def check_master_key(self, info: BucketInfo, key_id: str) -> None:
+        """Raises the error that an upload to the bucket under this master key would get."""
+        await self.deps.encrypter.new_key(info, Encryption(method=Method.KMS, key_id=key_id))
+
     def _supported_checksum(self, algorithm: str) -> str:
         """Returns the requested checksum algorithm, or the default if none was requested or not every node has it."""
-        known = bool(algorithm) and self.cluster.supports(ALGORITHMS[algorithm].level)
+        known = bool(algorithm) and self.deps.cluster.supports(ALGORITHMS[algorithm].level)
         return algorithm if known else DEFAULT
 
     async def _write(
@@ -145,20 +137,20 @@ class WriteOperations:
         budget_s: float,
     ) -> Record:
         """Stores the body, then commits its record."""
-        body_writer = self.body_writer
-        view = self.cluster.view(info.name, key)
-        sealing = None if object_key is None else self.encrypter.sealing(body, object_key)
+        body_writer = self.deps.body_writer
+        view = self.deps.cluster.view(info.name, key)
+        sealing = None if object_key is None else self.deps.encrypter.sealing(body, object_key)
         stored = await body_writer.store(
             view,
             view.geometry_for(info.name),
-            self.cluster.rotation(view, info.name, key),
+            self.deps.cluster.rotation(view, info.name, key),
             sealing or body,
             budget_s=budget_s,
         )
         system = new.system
         if sealing is not None and object_key is not None:
             try:
-                wrapped = await self.encrypter.with_current_master_key(object_key.system)
+                wrapped = await self.deps.encrypter.with_current_master_key(object_key.system)
             except HoldfastError:
                 body_writer.abandon(view, stored)
                 raise
@@ -169,7 +161,7 @@ class WriteOperations:
             checksums = {
                 name: found[name] for name in found if self._supported_checksum(name) == name
             }
-        mtime_ns = int(self.cluster.clock.now() * 1e9)
+        mtime_ns = int(self.deps.cluster.clock.now() * 1e9)
 
         def make(epoch: bytes, base: bytes) -> Record:
             return Record(
@@ -194,7 +186,7 @@ class WriteOperations:
             )
 
         try:
-            written = await self.commits.commit(
+            written = await self.deps.commits.commit(
                 view,
                 info,
                 key,
@@ -203,7 +195,7 @@ class WriteOperations:
                 staged=stored.staged,
                 condition=None if conditions is NO_CONDITIONS else write_condition(conditions),
                 # Receiving the body does not count against the commit's time budget.
-                deadline=self.cluster.clock.monotonic() + budget_s,
+                deadline=self.deps.cluster.clock.monotonic() + budget_s,
             )
         except (ClientError, LockContended, QuorumLost, Undecided):
             # No attempt can still commit. After OutcomeUnknown one can, so the shards must be kept.
