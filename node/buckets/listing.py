@@ -9,8 +9,9 @@ between pages.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
+from typing import AnyStr
 
 from node.buckets.quorum_listing import QuorumPageFetch
 from node.errors import QuorumLost
@@ -19,7 +20,7 @@ from node.model.listings import ListedObject, Listing
 from node.protocol import drive_ops
 from node.protocol import record as records
 from node.protocol.record import Kind
-from node.quorum.erasure_sets import Cluster, SetView
+from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.quorum.lookup import Lookup
 
 _GROUP = 0  # entry kind of a common prefix (a "group")
@@ -51,7 +52,7 @@ class _PageEnd:
 
     def cursor(self, prefix: bytes, delimiter: bytes) -> bytes:
         """Returns where the scan resumes. A key that equals its common prefix must not skip the whole prefix."""
-        if not self.group and _group_of(self.key, prefix, delimiter) == self.key:
+        if not self.group and common_prefix(self.key, prefix, delimiter) == self.key:
             return self.key + b"\0"  # sorts before the next key: keys contain no NUL
         return self.key
 
@@ -70,7 +71,6 @@ class Lister:
 
     def __init__(self, cluster: Cluster, lookup: Lookup) -> None:
         self._cluster = cluster
-        self._clock = cluster.clock
         self._lookup = lookup
 
     async def page(
@@ -167,6 +167,30 @@ class Lister:
             if resolved.kind == Kind.OBJECT or (markers and resolved.kind == Kind.MARKER):
                 live.append(_rolled_up(resolved, prefix, delimiter) if delimiter else resolved)
         return live, None if reach is None else reach.cursor(prefix, delimiter)
+
+    async def scan_system_bucket(
+        self,
+        prefix: str,
+        deadline: Callable[[], float],
+        *,
+        limit: int = 1000,
+        with_records: bool = False,
+        markers: bool = False,
+    ) -> AsyncIterator[drive_ops.ListingEntry]:
+        """Yields every live entry under the prefix. `limit` and `deadline()` apply to each page."""
+        cursor: bytes | None = b""
+        while cursor is not None:
+            entries, cursor = await self.entries(
+                SYSTEM_BUCKET,
+                prefix=prefix.encode(),
+                after=cursor,
+                limit=limit,
+                with_records=with_records,
+                markers=markers,
+                deadline=deadline(),
+            )
+            for entry in entries:
+                yield entry
 
     async def resolved(
         self, view: SetView, bucket: str, entry: drive_ops.ListingEntry, deadline: float
@@ -282,7 +306,8 @@ def _prefix_upper_bound(group: bytes) -> bytes:
     return group[:-1] + bytes((group[-1] + 1,))
 
 
-def _group_of(key: bytes, prefix: bytes, delimiter: bytes) -> bytes | None:
+def common_prefix(key: AnyStr, prefix: AnyStr, delimiter: AnyStr) -> AnyStr | None:
+    """Returns the common prefix that a listing shows in place of the key, if any."""
     cut = key.find(delimiter, len(prefix)) if delimiter else -1
     return key[: cut + len(delimiter)] if cut >= 0 else None
 
@@ -291,7 +316,7 @@ def _rolled_up(
     entry: drive_ops.ListingEntry, prefix: bytes, delimiter: bytes
 ) -> drive_ops.ListingEntry:
     """Replaces a live key by its common prefix, if it has one. Drives may have listed it individually."""
-    group = _group_of(entry.key, prefix, delimiter)
+    group = common_prefix(entry.key, prefix, delimiter)
     return entry if group is None else drive_ops.ListingEntry(group, _GROUP)
 
 
@@ -308,5 +333,4 @@ def _shown(name: str, entry: drive_ops.ListingEntry) -> ListedObject:
 
 
 def decode_entry_record(entry: drive_ops.ListingEntry) -> records.Record:
-    """Decodes the record of an entry from a scan with records."""
     return records.decode(entry.record)

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from node.buckets.listing import Lister, decode_entry_record
+from node.buckets.listing import Lister, common_prefix, decode_entry_record
 from node.model.listings import ListedVersion, VersionListing
 from node.model.versions import VERSION_PREFIX, has_id, is_source_id, public_id, sort_key_of
 from node.protocol.record import Record
@@ -105,7 +105,7 @@ class VersionLister:
         prefixes: list[str] = []
         last = ("", "")
         while (key := await _next_key(current, kept)) is not None:
-            group = _group_of(key.decode(), prefix, delimiter)
+            group = common_prefix(key.decode(), prefix, delimiter)
             if group is not None:
                 for source in (current, kept):
                     source.seek(group.encode() + _BEHIND)
@@ -164,8 +164,3 @@ def to_listed_version(key: bytes, record: Record, *, latest: bool) -> ListedVers
     return ListedVersion(
         key=key.decode(), version_id=public_id(record), is_latest=latest, record=record
     )
-
-
-def _group_of(key: str, prefix: str, delimiter: str) -> str | None:
-    cut = key.find(delimiter, len(prefix)) if delimiter else -1
-    return key[: cut + len(delimiter)] if cut >= 0 else None

@@ -394,7 +394,7 @@ def _check_loss_names(names: tuple[str, ...]) -> None:
 async def _check_rights(source: SourceBucket) -> None:
     """Checks that the source's credentials can list the bucket and read its first object."""
     try:
-        page = await source.page(limit=2)
+        page = await source.lister.page(limit=2)
     except HoldfastError as error:
         right = "s3:ListBucketVersions" if source.versioned else "s3:ListBucket"
         raise CodedError(

@@ -129,7 +129,7 @@ class Copier:
         return self._clock.monotonic() + MIGRATION_WRITE_S
 
     async def copy(self, source: SourceBucket, bucket: str, one: SourceVersion) -> CopyResult:
-        """Raises Superseded if a client wrote the key here, Changed, or CodedError if either side refuses it."""
+        """Raises Superseded if a client wrote the key here, SourceChanged, or CodedError if either side refuses it."""
         if one.is_marker:
             await self._importer.delete(
                 bucket, one.key, system=self._annotations(one), deadline=self._deadline()
@@ -272,7 +272,7 @@ class Copier:
         return record
 
     async def _copied_meanwhile(self, bucket: str, reading: SourceReader) -> Record:
-        """Returns the copy that a concurrent attempt completed before it aborted this one. Raises Changed."""
+        """Returns the copy that a concurrent attempt completed before it aborted this one. Raises SourceChanged."""
         there = reading.record
         record = await self._objects.version(
             bucket, reading.key, public_id(there), deadline=self._deadline()

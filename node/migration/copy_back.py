@@ -152,7 +152,7 @@ class CopyBack:
                 await _check_encrypts(source.copy_back, key, headers)
             etag = await self._write_back(source.copy_back, job.bucket, key, record, headers)
             outcome.add(copied=1, copied_bytes=record.size)
-        versions = await source.key(key)
+        versions = await source.lister.key(key)
         found = next(
             (v for v in versions if v.mark in version_suffixes(record) and not v.is_null), None
         )

@@ -54,7 +54,7 @@ class KeyScanner:
             for key in keys - there.keys():
                 # One listing is not enough to treat a copy as deleted at the source.
                 if any(read_copy_origin(one.record) for one in local[key]):
-                    there[key] = await source.key(key)
+                    there[key] = await source.lister.key(key)
             diffs = tuple(
                 KeyDiff(
                     key=key,
@@ -72,7 +72,7 @@ class KeyScanner:
         local = await local_versions(self._objects, job.bucket, key, self._deadline())
         deleted = await self._job_store.deleted_of(job.bucket, key, deadline=self._deadline())
         return KeyDiff(
-            key=key, source=await source.key(key), local=local, deleted=frozenset(deleted)
+            key=key, source=await source.lister.key(key), local=local, deleted=frozenset(deleted)
         )
 
     async def _source_keys(
@@ -84,7 +84,7 @@ class KeyScanner:
             MIGRATION_BATCH if until else _PAGE
         )  # a range with an end was cut from a page of this size
         while cursor is not None and (not until or cursor.encode() < until.encode()):
-            page = await source.page(cursor, limit=limit)
+            page = await source.lister.page(cursor, limit=limit)
             found |= {k: v for k, v in page.keys.items() if _between(k, after, until)}
             cursor = page.after
         return found

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from node.buckets.listing import common_prefix
 from node.buckets.version_listing import versions_after
 from node.migration.fetcher import Fetcher
 from node.migration.importer import Importer
@@ -94,12 +95,13 @@ class MergedListing:
         self, job: Job, request: ListRequest, key: str, after_version: str
     ) -> tuple[ListedVersion, ...]:
         """Returns the versions of a key that follow `after_version`."""
-        cut = key.find(request.delimiter, len(request.prefix)) if request.delimiter else -1
-        if cut >= 0 or not key.startswith(request.prefix):
+        if common_prefix(key, request.prefix, request.delimiter) or not key.startswith(
+            request.prefix
+        ):
             return ()
         diff = KeyDiff(
             key=key,
-            source=await self._fetcher.source(job).key(key),
+            source=await self._fetcher.source(job).lister.key(key),
             local=await local_versions(self._objects, job.bucket, key, request.deadline),
             deleted=frozenset(
                 await self._job_store.deleted_of(job.bucket, key, deadline=request.deadline)
@@ -110,7 +112,7 @@ class MergedListing:
     async def _page(self, job: Job, request: ListRequest, after: str) -> _MergedPage:
         """Merges one page of each side, up to the last key that both cover."""
         source: SourceBucket = self._fetcher.source(job)
-        there = await source.page(
+        there = await source.lister.page(
             after, prefix=request.prefix, delimiter=request.delimiter, limit=request.limit
         )
         here = await self._objects.list_versions(

@@ -63,11 +63,10 @@ class SourceBucket:
         self.versioned = versioned
         self._rest = rest
         self._clock = clock
-        pages = SourcePages(name, bucket, versioned)
-        self.page, self.key = pages.page, pages.key
+        self.lister = SourcePages(name, bucket, versioned)
 
     async def open(self, one: SourceVersion) -> SourceReader:
-        """Returns the version with its description. Raises Changed, or CodedError if the source refuses it.
+        """Returns the version with its description. Raises SourceChanged, or CodedError if the source refuses it.
 
         A small object costs one request. A large one starts with a HEAD, because a range comes without the checksum.
         """

@@ -17,6 +17,7 @@ from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field
 from itertools import pairwise
 
+from node.buckets.listing import common_prefix
 from node.errors import TargetFailed
 from node.limits import MIB
 from node.migration.source_listing import Markers, RawPage, parse_page
@@ -87,12 +88,12 @@ class SourcePages:
         keys: dict[str, Versions] = {}
         prefixes: set[str] = set()
         for name in sorted(filter(found.reaches, {*found.keys, *found.prefixes})):
-            if (group := _group(name, prefix, delimiter)) is not None:
+            if (group := common_prefix(name, prefix, delimiter)) is not None:
                 prefixes.add(group)
             elif name in found.keys:
                 keys[name] = found.keys[name]
         until = found.until
-        if until is not None and (group := _group(until, prefix, delimiter) or "") > after:
+        if until is not None and (group := common_prefix(until, prefix, delimiter) or "") > after:
             until = group
         return Page(keys, tuple(sorted(prefixes - {after})), until)
 
@@ -157,7 +158,7 @@ class SourcePages:
         for scope in reversed(scopes):
             if found.until is not None:
                 return
-            if _group(scope, prefix, delimiter) is None:
+            if common_prefix(scope, prefix, delimiter) is None:
                 if start != after and (versions := await self.key(start)):
                     found.keys[start] = versions
                 found.add(await self._first(scope, start, delimiter, limit))
@@ -252,8 +253,3 @@ def _stems(name: str, prefix: str) -> Iterator[tuple[str, str]]:
 def _may_follow(prefix: str, after: str) -> bool:
     """Returns whether a key with this prefix can sort after `after`."""
     return prefix > after or after.startswith(prefix)
-
-
-def _group(name: str, prefix: str, delimiter: str) -> str | None:
-    cut = name.find(delimiter, len(prefix)) if delimiter else -1
-    return name[: cut + len(delimiter)] if cut >= 0 else None

@@ -99,7 +99,7 @@ class TaskRunner:
     ) -> None:
         """Deletes the local null version once the source confirms that it has replaced it."""
         if not new.is_marker:
-            await source.describe(new)  # raises Changed unless it has the listed ETag
+            await source.describe(new)  # raises SourceChanged unless it has the listed ETag
         elif await source_has(source, diff.key, "") and new is diff.source[0]:
             raise SourceChanged()
         for one in diff.local:
@@ -212,7 +212,7 @@ async def _still_has(source: SourceBucket, key: str, record: Record) -> bool:
         with suppress(CodedError):
             if await source_has(source, key, version):
                 return True
-    return any(one.mark == origin.mark for one in await source.key(key))
+    return any(one.mark == origin.mark for one in await source.lister.key(key))
 
 
 def error_text(error: HoldfastError) -> str:

@@ -197,7 +197,7 @@ class MigrationWorker:
         there = await self._job_store.change(job.bucket, inherit, deadline=self._deadline())
         while not found and there is not None and there.cursor is not None and is_current(there):
             after = there.cursor
-            page = await source.page(after, limit=MIGRATION_BATCH)
+            page = await source.lister.page(after, limit=MIGRATION_BATCH)
             if not after and not page.keys and page.after is None:
                 _check_emptied(there)
 
@@ -272,7 +272,7 @@ class MigrationWorker:
         for _page in range(MIGRATION_AHEAD_PAGES):
             if ahead.after is None:
                 break
-            page = await source.page(ahead.after)
+            page = await source.lister.page(ahead.after)
             every = [one for versions in page.keys.values() for one in versions]
             ahead = SourceSize(
                 ahead.versions + len(every),

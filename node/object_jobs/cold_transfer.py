@@ -107,7 +107,7 @@ class ColdTransfer:
         }
         reading = await open_local()
         try:
-            await there.call("PUT", location.name, (), headers, _bytes_of(reading), record.size)
+            await there.call("PUT", location.name, (), headers, iter_bytes(reading), record.size)
         finally:
             await reading.close()
         # Reading the last byte also proves that the key may read, and that the target serves ranges.
@@ -124,11 +124,11 @@ class ColdTransfer:
                 ) from None
 
     async def verify(self, record: Record, location: ColdLocation) -> None:
-        """Reads the whole object from the target. Raises DataCorrupt or Missing."""
+        """Reads the whole object from the target. Raises DataCorrupt or ColdObjectMissing."""
         async for _ in ColdObjectReader(self._read, record, location, 0, record.size).chunks():
             pass
 
 
-async def _bytes_of(reading: ObjectReader) -> AsyncIterator[bytes]:
+async def iter_bytes(reading: ObjectReader) -> AsyncIterator[bytes]:
     async for chunk in reading.chunks():
         yield bytes(chunk)

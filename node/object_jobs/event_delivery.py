@@ -26,7 +26,7 @@ from node.model.notifications import Event
 from node.observe.log import Log
 from node.observe.metrics.buckets import DeliveryMetrics
 from node.protocol import epoch as ep
-from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
+from node.quorum.erasure_sets import Cluster
 
 EVENTS_IDLE_INTERVAL_S = 60.0  # between polls on a node without targets
 EVENTS_RUN_S = 20.0
@@ -129,12 +129,9 @@ class DeliveryJob:
         self._next_run_at = 0.0
         self.status = DeliveryStatus()
 
-    def is_leader(self) -> bool:
-        return self._cluster.is_leader()
-
     def is_due(self) -> bool:
         """Returns whether this node should poll now. Cancels its deliveries if another node is in charge."""
-        if not self.is_leader():
+        if not self._cluster.is_leader():
             self.stop()
             self._observer.events_waiting(0)
             self._observer.oldest_event(0.0)
@@ -231,17 +228,8 @@ class DeliveryJob:
 
     async def _read_outboxes(self) -> dict[str, _OutboxDocument]:
         """Returns the outbox documents of all nodes, reading only those that changed."""
-        found: dict[str, int] = {}
-        after: bytes | None = b""
-        while after is not None:
-            entries, after = await self._lister.entries(
-                SYSTEM_BUCKET,
-                prefix=self._prefix.encode(),
-                after=after,
-                limit=1000,
-                deadline=self._deadline(),
-            )
-            found |= {entry.key.decode(): ep.number(entry.epoch) for entry in entries}
+        entries = self._lister.scan_system_bucket(self._prefix, self._deadline)
+        found = {entry.key.decode(): ep.number(entry.epoch) async for entry in entries}
         looked: dict[str, _OutboxDocument] = {}
         pending = iter(found.items())
 

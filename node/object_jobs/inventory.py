@@ -48,7 +48,7 @@ from node.objects.store import ObjectStore
 from node.observe.log import Log
 from node.observe.metrics.buckets import BucketMetrics
 from node.protocol.record import Record
-from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
+from node.quorum.erasure_sets import Cluster
 from node.runtime.interfaces import Cpu, Rng
 
 INVENTORY_RETRY_S = 3600.0  # after a destination rejected a report
@@ -201,20 +201,11 @@ class InventoryJob:
 
     async def _forget_others(self, names: Container[str]) -> None:
         """Deletes the reports whose bucket or configuration no longer exists."""
-        cursor: bytes | None = b""
-        while cursor is not None:
-            entries, cursor = await self._lister.entries(
-                SYSTEM_BUCKET,
-                prefix=_PREFIX.encode(),
-                after=cursor,
-                limit=1000,
-                deadline=self._deadline(),
-            )
-            for name in [entry.key.decode() for entry in entries]:
-                if name not in names:
-                    report, _ = await self._read(name)
-                    await self._discard(report)
-                    await self._documents.delete(name, expected=None, deadline=self._deadline())
+        async for entry in self._lister.scan_system_bucket(_PREFIX, self._deadline):
+            if (name := entry.key.decode()) not in names:
+                report, _ = await self._read(name)
+                await self._discard(report)
+                await self._documents.delete(name, expected=None, deadline=self._deadline())
 
     async def _read(self, name: str) -> tuple[Report, int]:
         """Returns the report and the version of its document."""

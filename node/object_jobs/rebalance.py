@@ -132,6 +132,9 @@ class Rebalancer:
         self._uploads: dict[str, tuple[str, str]] = {}  # (bucket, key) by upload id
         self.status = RebalanceStatus()
 
+    def _deadline(self) -> float:
+        return self._clock.monotonic() + REPAIR_DEADLINE_S
+
     async def run_once(self) -> None:
         """Works for at most MOVE_RUN_S."""
         cluster = self._cluster
@@ -242,7 +245,7 @@ class Rebalancer:
             dict.fromkeys(
                 range(view.n), (drive_ops.ListEntries(scan.after, REDUNDANCY_SCAN_PAGE),)
             ),
-            deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
+            deadline=self._deadline(),
         )
         pages = [a[0] for a in answers.values() if a and isinstance(a[0], drive_ops.RawPage)]
         if len(pages) < view.read_quorum:
@@ -289,11 +292,7 @@ class Rebalancer:
         placed_by = self._placed_by(name)
         assert placed_by is not None
         copied = await self._relocator.migrate(
-            name,
-            self._cluster.view(*placed_by),
-            view,
-            placed_by,
-            deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
+            name, self._cluster.view(*placed_by), view, placed_by, deadline=self._deadline()
         )
         self.status.moved += 1
         self.status.moved_bytes += copied
@@ -318,7 +317,7 @@ class Rebalancer:
                 state.clear.pop(key)
 
             await asyncio.gather(*map(check, group))
-            deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+            deadline = self._deadline()
             for name in await self._together.forget(view, names, _CLEARED, deadline=deadline):
                 with suppress(HoldfastError):
                     await self._clear(view, name)
@@ -333,7 +332,7 @@ class Rebalancer:
         placed_by = self._placed_by(name)
         if placed_by is None:
             return False
-        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+        deadline = self._deadline()
         home = self._cluster.view(*placed_by)
         found = await self._lookup.find(home, key, inline=True, everywhere=True, deadline=deadline)
         if found.record is not None:
@@ -367,11 +366,7 @@ class Rebalancer:
     async def _clear(self, view: SetView, name: tuple[str, str]) -> None:
         now_ns = int(self._clock.now() * 1e9)
         await self._writer.write(
-            view,
-            name,
-            tombstone(now_ns, _CLEARED),
-            skip_absent=True,
-            deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
+            view, name, tombstone(now_ns, _CLEARED), skip_absent=True, deadline=self._deadline()
         )
 
     def _misplaced(self, view: SetView, key: bytes) -> bool:
@@ -398,19 +393,10 @@ class Rebalancer:
     async def _learn_uploads(self) -> None:
         """Loads the bucket and key of each multipart upload in progress."""
         uploads: dict[str, tuple[str, str]] = {}
-        cursor: bytes | None = b""
-        while cursor is not None:
-            live, cursor = await self._lister.entries(
-                SYSTEM_BUCKET,
-                prefix=UPLOAD_PREFIX.encode(),
-                after=cursor,
-                limit=1000,
-                deadline=self._clock.monotonic() + REPAIR_DEADLINE_S,
-            )
-            for entry in live:
-                bucket = entry.key.decode().removeprefix(UPLOAD_PREFIX).partition("/")[0]
-                key, upload_id = split_upload(bucket, entry.key)
-                uploads[upload_id] = (bucket, key)
+        async for entry in self._lister.scan_system_bucket(UPLOAD_PREFIX, self._deadline):
+            bucket = entry.key.decode().removeprefix(UPLOAD_PREFIX).partition("/")[0]
+            key, upload_id = split_upload(bucket, entry.key)
+            uploads[upload_id] = (bucket, key)
         self._uploads = uploads
 
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import NamedTuple, Protocol
 from xml.sax.saxutils import escape
@@ -39,6 +39,7 @@ from node.model.replication import (
 )
 from node.model.replication_changes import mark_delivered, mark_metadata_pending, pending_changes
 from node.model.versions import public_id, sort_key_of
+from node.object_jobs.cold_transfer import iter_bytes
 from node.object_jobs.event_delivery import DeliveryFailure
 from node.objects.store import ObjectStore
 from node.protocol.record import Kind, Part, Record
@@ -306,7 +307,7 @@ class Replicator:
         reading = await self._open(event, part_number)
         try:
             answer = await there.call(
-                "PUT", event.key, query, headers, _bytes_of(reading), reading.end - reading.start
+                "PUT", event.key, query, headers, iter_bytes(reading), reading.end - reading.start
             )
         finally:
             await reading.close()
@@ -401,8 +402,3 @@ def _version_id(answer: HttpResponse) -> str:
 
 def _version(event: Event) -> str:
     return event.record.removesuffix(LATE)
-
-
-async def _bytes_of(reading: ObjectReader) -> AsyncIterator[bytes]:
-    async for chunk in reading.chunks():
-        yield bytes(chunk)

@@ -10,7 +10,7 @@ writes.
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from itertools import groupby
 
@@ -35,7 +35,7 @@ from node.model.replication import (
 from node.object_jobs.event_delivery import DeliveryJob
 from node.objects.store import ObjectStore
 from node.observe.log import Log
-from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
+from node.quorum.erasure_sets import Cluster
 
 MAX_RESYNC_BACKLOG = 2000  # the scan pauses while this many versions are queued
 RESYNC_INTERVAL_S = 86400.0
@@ -78,7 +78,7 @@ class Resync:
         self._next_run_at = now + RESYNC_POLL_INTERVAL_S
         try:
             await self._rescan_overflowed()
-            if self._delivery.is_leader():
+            if self._cluster.is_leader():
                 await self._search()
                 if await self._work(now + RESYNC_RUN_S):
                     self._next_run_at = 0.0
@@ -107,7 +107,8 @@ class Resync:
     async def _work(self, until: float) -> bool:
         """Returns whether more work is ready."""
         more = False
-        async for bucket in self._scanned_buckets():
+        async for entry in self._lister.scan_system_bucket(PREFIX, self._deadline):
+            bucket = entry.key.decode().removeprefix(PREFIX)
             scan = await self._walks.read(bucket, deadline=self._deadline())
             if not scan.is_running:
                 if self._clock.now() - scan.finished_s < RESYNC_INTERVAL_S:
@@ -121,19 +122,6 @@ class Resync:
                 scan = await self._page(info, scan)
             more = more or (scan.is_running and self._has_capacity())
         return more
-
-    async def _scanned_buckets(self) -> AsyncIterator[str]:
-        after: bytes | None = b""
-        while after is not None:
-            entries, after = await self._lister.entries(
-                SYSTEM_BUCKET,
-                prefix=PREFIX.encode(),
-                after=after,
-                limit=RESYNC_PAGE,
-                deadline=self._deadline(),
-            )
-            for entry in entries:
-                yield entry.key.decode().removeprefix(PREFIX)
 
     async def _replicated(self, bucket: str) -> BucketInfo | None:
         """Returns None if the bucket or its replication rules no longer exist."""

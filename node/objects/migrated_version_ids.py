@@ -8,10 +8,8 @@ from __future__ import annotations
 
 from node.buckets.listing import Lister
 from node.model.versions import sort_key_suffix, source_id_suffix
-from node.quorum.erasure_sets import SYSTEM_BUCKET
 
 _CACHED_KEYS = 8  # so that visiting every version of a key does not list the key each time
-_PAGE = 1000
 
 
 class MigratedVersionIndex:
@@ -28,19 +26,9 @@ class MigratedVersionIndex:
     async def listed(self, prefix: str, source_id: str, *, deadline: float) -> str | None:
         """Returns the sort key, or None if no noncurrent version has this id."""
         sort_keys: dict[str, str] = {}
-        cursor: bytes | None = b""
-        while cursor is not None:
-            entries, cursor = await self._lister.entries(
-                SYSTEM_BUCKET,
-                prefix=prefix.encode(),
-                after=cursor,
-                limit=_PAGE,
-                markers=True,
-                deadline=deadline,
-            )
-            for entry in entries:
-                sort_key = entry.key.decode().removeprefix(prefix)
-                sort_keys[sort_key_suffix(sort_key)] = sort_key
+        async for entry in self._lister.scan_system_bucket(prefix, lambda: deadline, markers=True):
+            sort_key = entry.key.decode().removeprefix(prefix)
+            sort_keys[sort_key_suffix(sort_key)] = sort_key
         self._sort_keys.pop(prefix, None)
         self._sort_keys[prefix] = sort_keys
         if len(self._sort_keys) > _CACHED_KEYS:

@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 
 from node.buckets.listing import Lister
-from node.buckets.system_documents import DocumentConflict, Documents
+from node.buckets.system_documents import Document, DocumentConflict, Documents
 from node.errors import LockContended, NoSuchVersion
 from node.limits import COMMIT_ATTEMPTS
 from node.model.listings import ListedVersion
@@ -34,6 +34,10 @@ def lock_document_name(bucket: str, key: str, record: Record) -> str:
     return f"{_PREFIX}{bucket}/{key}\0{record.version_id or record.mtime_ns}"
 
 
+def _effective_protection(record: Record, document: Document | None) -> Protection:
+    return parse_protection(document.data.decode()) if document else initial_protection(record)
+
+
 class ObjectLock:
     """Reads, changes and enforces the retention and legal hold of versions."""
 
@@ -45,11 +49,7 @@ class ObjectLock:
         document = await self._documents.read(
             lock_document_name(bucket, key, record), deadline=deadline
         )
-        return (
-            initial_protection(record)
-            if document is None
-            else parse_protection(document.data.decode())
-        )
+        return _effective_protection(record, document)
 
     async def with_lock_documents(
         self, lister: Lister, bucket: str, versions: Sequence[ListedVersion], *, deadline: float
@@ -83,12 +83,7 @@ class ObjectLock:
             record = await find()
             name = lock_document_name(bucket, key, record)
             document = await self._documents.read(name, deadline=deadline)
-            existing = (
-                initial_protection(record)
-                if document is None
-                else parse_protection(document.data.decode())
-            )
-            changed = change(existing)
+            changed = change(_effective_protection(record, document))
             try:
                 written = await self._documents.write(
                     name,

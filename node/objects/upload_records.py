@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Callable
 
 from node.buckets.encryption import key_metadata
-from node.buckets.listing import Lister, decode_entry_record
+from node.buckets.listing import Lister, common_prefix, decode_entry_record
 from node.errors import HoldfastError, NoSuchUpload
 from node.limits import MAX_PARTS
 from node.model.checksums import client_checksum
@@ -252,7 +252,7 @@ class UploadRecords:
             )
             for entry in live:
                 key, upload_id = split_upload(bucket, entry.key)
-                rolled = _rolled_up(key, prefix, delimiter)
+                rolled = common_prefix(key, prefix, delimiter)
                 if rolled is not None and (prefixes[-1:] == [rolled] or rolled == after_key):
                     continue
                 if len(uploads) + len(prefixes) == limit:
@@ -276,13 +276,6 @@ class UploadRecords:
                     next_upload_id=None,
                 )
             cursor = end
-
-
-def _rolled_up(key: str, prefix: str, delimiter: str) -> str | None:
-    if not delimiter:
-        return None
-    position = key.find(delimiter, len(prefix))
-    return key[: position + len(delimiter)] if position >= 0 else None
 
 
 def upload_name(bucket: str, key: str, upload_id: str) -> str:

@@ -130,7 +130,6 @@ class Versions:
         shared_data: MetadataCommitter,
         relocator: Relocator,
     ) -> None:
-        self._cluster = cluster
         self._clock = cluster.clock
         self._lookup = lookup
         self._writer = writer
@@ -505,20 +504,11 @@ class Versions:
         self, placed: PlacedKey, *, deadline: float, page: int = 1000
     ) -> AsyncIterator[tuple[str, Record]]:
         """Yields (name, record) for each noncurrent version of a key, newest first."""
-        prefix = noncurrent_name(placed.bucket, placed.key, "").encode()
-        cursor: bytes | None = b""
-        while cursor is not None:
-            entries, cursor = await self._lister.entries(
-                SYSTEM_BUCKET,
-                prefix=prefix,
-                after=cursor,
-                limit=page,
-                with_records=True,
-                markers=True,
-                deadline=deadline,
-            )
-            for entry in entries:
-                yield entry.key.decode(), decode_entry_record(entry)
+        prefix = noncurrent_name(placed.bucket, placed.key, "")
+        async for entry in self._lister.scan_system_bucket(
+            prefix, lambda: deadline, limit=page, with_records=True, markers=True
+        ):
+            yield entry.key.decode(), decode_entry_record(entry)
 
 
 def _noncurrent_key(placed: PlacedKey, sort_key: str) -> bytes:

@@ -12,7 +12,6 @@ from node.model.buckets import NO_SETTINGS, BucketInfo, BucketUsage
 from node.model.encryption import DEFAULT_ENCRYPTION
 from node.model.listings import Listing, VersionListing
 from node.objects.use_cases.base import StoreOperations
-from node.quorum.erasure_sets import SYSTEM_BUCKET
 
 
 class BucketOperations(StoreOperations):
@@ -33,16 +32,8 @@ class BucketOperations(StoreOperations):
         return await self.deps.usages.of(buckets, deadline=deadline)
 
     async def list_buckets(self, *, deadline: float) -> tuple[BucketInfo, ...]:
-        names = []
-        cursor = b""
-        while True:
-            entries, end = await self.deps.lister.entries(
-                SYSTEM_BUCKET, prefix=b"buckets/", after=cursor, limit=1000, deadline=deadline
-            )
-            names += [entry.key.decode().removeprefix("buckets/") for entry in entries]
-            if end is None:
-                break
-            cursor = end
+        entries = self.deps.lister.scan_system_bucket("buckets/", lambda: deadline)
+        names = [entry.key.decode().removeprefix("buckets/") async for entry in entries]
         found = []
         for name in names:
             try:
