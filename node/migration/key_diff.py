@@ -14,7 +14,7 @@ from node.protocol.record import Record
 
 
 class VersionState(Enum):
-    """The local state of a source version."""
+    """Whether a source version has been copied to this cluster."""
 
     PRESENT = auto()
     MISSING = auto()
@@ -24,7 +24,7 @@ class VersionState(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyDiff:
-    """A key's versions on both sides, newest first. `deleted` has the marks of those that clients deleted here."""
+    """A key's source and local versions, newest first. `deleted` has the id suffixes of those that clients deleted."""
 
     key: str
     source: tuple[SourceVersion, ...] = ()
@@ -63,17 +63,8 @@ class KeyDiff:
 
         return tuple(one for one in self.local if is_gone(one, read_copy_origin(one.record)))
 
-    def current(self) -> tuple[SourceVersion | None, ListedVersion | None]:
-        """Returns the current object on each side, or None where the key does not exist."""
-        source = self.source[0] if self.source else None
-        local = self.local[0] if self.local else None
-        return (
-            None if source is None or source.is_marker else source,
-            None if local is None or local.is_marker else local,
-        )
-
 
 def version_suffixes(record: Record) -> tuple[str, ...]:
-    """Returns the marks of a version here: its own and, if it was copied back, that of its copy at the source."""
+    """Returns the id suffixes of a local version: its own and, after a copy back, that of its copy at the source."""
     own, there = version_suffix(record), record.system.get(RETURNED, "").partition(" ")[0]
     return (own,) if there in ("", own) else (own, there)
