@@ -22,11 +22,11 @@ from node.observe.metrics.buckets import BucketMetrics
 from node.runtime.interfaces import Clock, Rng
 
 ACCESS_LOG_WRITE_S = 10.0
-TARGET = "logging-target"  # bucket setting: a Target, or "" if logging is off
+TARGET = "logging-target"  # bucket setting: a LogDestination, or "" if logging is off
 
 
 class PartitionDateSource(StrEnum):
-    """The date used in partitioned log names: that of the requests or of the delivery."""
+    """Selects whether partitioned log names use the date of the requests or that of the delivery."""
 
     EVENT = "EventTime"
     DELIVERY = "DeliveryTime"
@@ -48,9 +48,8 @@ def encode_log_destination(target: LogDestination | None) -> str:
     return "" if target is None else _encoder.encode(target).decode()
 
 
-Put = Callable[
-    [str, str, str, bytes, float], Awaitable[object]
-]  # owner, bucket, key, data, deadline
+# Takes the owner, bucket, key, data and deadline.
+Put = Callable[[str, str, str, bytes, float], Awaitable[object]]
 # The owner (a bucket's may change), the target, and the day of the requests if names include it.
 _Destination = tuple[str, LogDestination, str]
 

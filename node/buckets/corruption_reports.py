@@ -27,7 +27,7 @@ def log_corrupt(name: bytes, record: Record, error: DataCorrupt) -> None:
 
 
 class CorruptionReportingReader:
-    """Wraps a `Reading` and calls `report` if its data is corrupt."""
+    """Wraps an `ObjectReader` and calls `report` if its data is corrupt."""
 
     def __init__(self, reading: ObjectReader, report: Callable[[DataCorrupt], None]) -> None:
         self.record = reading.record

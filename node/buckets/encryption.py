@@ -5,7 +5,7 @@ and peers see only ciphertext of the same length, so ranges, repair and relocati
 each part's nonce and tag. A part that is read completely is authenticated before its last bytes are sent. A range
 is decrypted in counter mode, and protected by the shard checksums like any other data.
 
-The object key is wrapped by a master key of the cluster (SSE-S3, SSE-KMS), or by a key that the client sends with
+The data key is wrapped by a master key of the cluster (SSE-S3, SSE-KMS), or by a key that the client sends with
 each request and that is never stored (SSE-C).
 """
 
@@ -48,7 +48,7 @@ _FIRST_COUNTER = 2  # GCM uses counter 1 for its tag
 
 
 class KeyRing(Protocol):
-    """Wraps and unwraps object keys with the cluster's master keys."""
+    """Wraps and unwraps the data encryption keys of objects with the cluster's master keys."""
 
     async def wrap(self, key_id: str, key: bytes, context: str) -> tuple[str, bytes]:
         """Returns (master key id, wrapped key). `key_id` "" selects the default. Raises KMS.NotFoundException."""
@@ -96,14 +96,14 @@ class EncryptingBody:
 
 @dataclass(frozen=True, slots=True)
 class ObjectKey:
-    """An object's key and the record annotations that describe it."""
+    """An object's data encryption key, and the system metadata that stores it in wrapped form."""
 
     key: bytes = field(repr=False)
     system: dict[str, str]
 
 
 class Encrypter:
-    """Creates and unwraps object keys."""
+    """Creates and unwraps the data encryption keys of objects."""
 
     def __init__(self, ring: KeyRing, rng: Rng) -> None:
         self._ring = ring
@@ -115,7 +115,7 @@ class Encrypter:
     async def new_key(
         self, info: BucketInfo, wanted: Encryption | None, *, provisional: bool = False
     ) -> ObjectKey | None:
-        """Returns the key that the client asks for, or else the bucket. None: the object is not encrypted.
+        """Returns a data key for the requested encryption or the bucket's default, or None if there is neither.
 
         To store a body before the commit, ask for a `provisional` key and call `with_current_master_key` afterwards.
         """
@@ -153,7 +153,7 @@ class Encrypter:
             await self._ring.verify(upload.system[KEY_ID], base64.b64decode(upload.system[WRAPPED]))
 
     async def key_of(self, record: Record, customer_key: bytes) -> ObjectKey | None:
-        """Returns an object's key. Raises InvalidRequest or AccessDenied if the customer key does not match."""
+        """Returns an object's data key. Raises InvalidRequest or AccessDenied if the customer key does not match."""
         check_customer_key(record, customer_key)
         system = key_metadata(record)
         if not system:
@@ -229,7 +229,7 @@ def multipart_annotations(upload: Record, parts: Iterable[Record]) -> dict[str, 
 
 
 class DecryptingReader:
-    """Wraps a `Reading` of ciphertext and yields the plaintext."""
+    """Wraps an `ObjectReader` of ciphertext and yields the plaintext."""
 
     def __init__(self, sealed: ObjectReader, key: ObjectKey) -> None:
         self.record = sealed.record

@@ -1,4 +1,4 @@
-"""Stores events durably before the write that caused them is acknowledged.
+"""Queues notification and replication events durably, before the write that caused them is acknowledged.
 
 Webhook notifications and replication have independent outboxes. Each node owns a number of system documents in
 each. Events that arrive during a document write are batched into the next one. A document takes events until it is
@@ -35,7 +35,7 @@ def decode(data: bytes) -> tuple[Event, ...]:
 
 
 class Outbox:
-    """One of this node's event outboxes."""
+    """A persistent queue of events on this node, for either notifications or replication."""
 
     def __init__(
         self, cluster: Cluster, documents: Documents, rng: Rng, prefix: str = EVENTS

@@ -59,7 +59,7 @@ class _PageEnd:
 
 @dataclass(slots=True)
 class _SetListing:
-    """The merged entries of one set up to `reach` (None: to the end)."""
+    """The merged listing entries of one erasure set, complete up to `reach` (None: to the end)."""
 
     newest: dict[_Name, drive_ops.ListingEntry]
     reach: _PageEnd | None
@@ -67,7 +67,7 @@ class _SetListing:
 
 
 class Lister:
-    """Lists pages of keys."""
+    """Lists the keys of a bucket across all erasure sets, one page at a time."""
 
     def __init__(self, cluster: Cluster, lookup: Lookup) -> None:
         self._cluster = cluster

@@ -18,7 +18,7 @@ _TIMES_AGAIN = 3  # retries of drives that lagged behind the others of their nod
 
 
 class QuorumPageFetch:
-    """Collects one page from each of R drives of a set.
+    """Collects the same listing page from a read quorum (R) of the drives of one erasure set.
 
     The drives differ only by writes in flight, so one sends its page and the others send theirs only if it differs.
     """

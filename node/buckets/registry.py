@@ -1,4 +1,4 @@
-"""Creates, configures, caches and deletes buckets, which are stored as system documents.
+"""Creates, configures, caches and deletes buckets, whose metadata is stored in the internal system bucket.
 
 Deleting a bucket first fences its generation on the drives, so no write is acknowledged into a deleted bucket, and
 a recreated bucket has a higher generation. Caching a bucket for BUCKET_CACHE_S is therefore harmless: the drives
@@ -68,7 +68,7 @@ _decoder = msgspec.json.Decoder(_StoredBucket)
 
 
 class BucketRegistry:
-    """Manages bucket documents and this node's cache of them."""
+    """Stores the metadata of buckets and caches it on this node."""
 
     def __init__(
         self,
@@ -255,9 +255,8 @@ class BucketRegistry:
         at_once: bool,
         deadline: float,
     ) -> BucketInfo:
-        while (
-            self._clock.monotonic() < deadline
-        ):  # an attempt only fails because another change succeeded
+        # An attempt only fails because another change succeeded.
+        while self._clock.monotonic() < deadline:
             document = await self._documents.read(_PREFIX + name, deadline=deadline)
             if document is None:
                 raise NoSuchBucket(bucket=name)

@@ -1,4 +1,4 @@
-"""Stores the cluster-wide switch that pauses repair in a system document, so that it survives restarts.
+"""Stores whether repair is paused, for the whole cluster and across restarts.
 
 Each node reads it at startup and periodically, and the node that changes it also notifies the others. A node
 repairs nothing before its first read; anything that prevents the read would prevent repair too.
@@ -21,7 +21,7 @@ _decoder = msgspec.json.Decoder(_StoredPauseState)
 
 
 class PauseSwitch:
-    """This node's copy of the switch. `known` is set after the first read."""
+    """This node's copy of the cluster-wide setting that pauses repair. `known` is set after the first read."""
 
     def __init__(self, documents: Documents) -> None:
         self._documents = documents

@@ -1,4 +1,4 @@
-"""Stores the progress of each replicated bucket's scan in a document, so that any node can start or resume it."""
+"""Stores the progress of each bucket's replication resync scan, so that any node can start or resume it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ PREFIX = "replication/walks/"
 
 
 class ReplicationScans:
-    """Reads and writes replication scan documents. All methods may raise Unavailable."""
+    """Reads and writes the stored progress of resync scans. All methods may raise Unavailable."""
 
     def __init__(self, documents: Documents, clock: Clock) -> None:
         self._documents = documents

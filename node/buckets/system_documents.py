@@ -1,4 +1,4 @@
-"""Stores the cluster's own small documents (buckets, identities, configuration) as inline system objects.
+"""Stores cluster metadata (buckets, identities, configuration) as "documents": small objects in the system bucket.
 
 A document's version is the number of its epoch, which grows with each write, on every drive.
 """
@@ -33,7 +33,7 @@ class Document:
 
 
 class Documents:
-    """Reads and conditionally writes documents."""
+    """Reads and conditionally writes the small objects that hold cluster metadata."""
 
     def __init__(self, cluster: Cluster, lookup: Lookup, writer: Coordinator, rng: Rng) -> None:
         self._cluster = cluster

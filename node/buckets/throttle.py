@@ -89,7 +89,7 @@ class ClientImpactEstimator:
 
 
 class Throttle:
-    """The throttle shared by all background work of a node that uses drives."""
+    """Slows down all of a node's background drive I/O while clients are active."""
 
     def __init__(self, clock: Clock, clients: Callable[[], int]) -> None:
         self._clock = clock

@@ -59,7 +59,7 @@ class _Plan:
 
 
 class Migrations:
-    """Implements the admin API's `Migrations` port. Works on any node."""
+    """Handles the admin API's requests about bucket migrations, on any node."""
 
     def __init__(
         self,

@@ -40,7 +40,7 @@ _ABSENT_CODES = ("NotImplemented", "InvalidRequest", "InvalidArgument")
 
 @dataclass(frozen=True, slots=True)
 class SettingsDraft:
-    """The settings of the future bucket, the titles of those carried over, and what is lost."""
+    """The settings planned for the destination bucket, with those that were carried over and those that were lost."""
 
     settings: dict[str, str]
     carried: tuple[str, ...]

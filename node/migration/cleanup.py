@@ -1,4 +1,4 @@
-"""Removes the state of a finished migration. Its document is deleted last, so an interrupted cleanup is repeated."""
+"""Removes the state of a finished migration. Its job is deleted last, so an interrupted cleanup is repeated."""
 
 from __future__ import annotations
 

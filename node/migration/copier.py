@@ -40,7 +40,7 @@ CreateKey = Callable[[str, float], Awaitable[object]]
 
 @dataclass(frozen=True, slots=True)
 class CopyResult:
-    """`etag` is whether the copy has the source's ETag. `lost` lists the attributes that it lacks."""
+    """The result of a copy. `etag` is whether it has the source's ETag; `lost` lists the attributes it lacks."""
 
     size: int
     etag: bool
@@ -49,7 +49,7 @@ class CopyResult:
 
 @dataclass(frozen=True, slots=True)
 class _Digests:
-    """The ETag that S3 computes for some data, and its checksum or ""."""
+    """The ETag and the checksum (or "") of an object's data."""
 
     etag: str
     checksum: str
@@ -92,7 +92,7 @@ class _CopyPlan:
 
 
 class _Body(CopySourceBody):
-    """Computes one checksum in addition to the MD5, and passes both to `check` before the commit."""
+    """An upload body that computes the MD5 and one checksum, and passes both to `check` before the commit."""
 
     def __init__(
         self, reading: SourceReader, algorithm: str, check: Callable[[_Digests], None] | None = None

@@ -95,7 +95,7 @@ class CopyBack:
         outcome: KeyOutcome,
         position: tuple[int, int],
     ) -> None:
-        """`position`: that of the version among those of its key, and that of the newest which the source has."""
+        """Copies one version back. `position` is its index in the key's versions, and that of the source's newest."""
         number, newest_shared = position
         is_written = there is None or not await self._is_same(source, there, record)
         if is_written:

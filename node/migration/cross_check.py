@@ -36,7 +36,7 @@ _PAGE_BYTES = 8 * MIB
 
 
 class _ListingMethod(NamedTuple):
-    """`markers` maps each element of a response to the query parameter that takes its value."""
+    """An S3 listing API. `markers` maps the paging elements of a response to the next request's parameters."""
 
     query: Mapping[str, str]
     markers: Mapping[str, str]
@@ -56,7 +56,7 @@ class _Entry(NamedTuple):
 
 
 class _LocalKey(NamedTuple):
-    """The versions of a key here, newest first, and the marks of those that clients deleted."""
+    """A key's local versions, newest first, and the id suffixes of those that clients deleted."""
 
     versions: Sequence[ListedVersion] = ()
     deleted: frozenset[str] = frozenset()

@@ -27,7 +27,7 @@ MIGRATION_FETCHES = 64  # concurrent on-demand copies
 
 @dataclass(frozen=True, slots=True)
 class FetchRequest:
-    """The version `one` that a client requested, and the versions that must be copied `first`."""
+    """An on-demand copy of the source version `one`, with the versions that must be copied `first`."""
 
     source: SourceBucket
     one: SourceVersion
@@ -35,7 +35,7 @@ class FetchRequest:
 
 
 class Fetcher:
-    """Runs this node's on-demand copies."""
+    """Copies versions from the source when clients of this node request them."""
 
     def __init__(
         self,
@@ -57,7 +57,7 @@ class Fetcher:
         self._in_flight: dict[tuple[str, str, str], asyncio.Future[None]] = {}
 
     async def job(self, bucket: str, *, deadline: float) -> Job | None:
-        """Returns the bucket's migration, cached for up to BUCKET_MEMORY_S, or None if it has ended."""
+        """Returns the bucket's migration, cached for up to BUCKET_CACHE_S, or None if it has ended."""
         now = self._clock.monotonic()
         self._known = {name: one for name, one in self._known.items() if one[0] > now}
         if bucket in self._known:

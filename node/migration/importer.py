@@ -43,7 +43,7 @@ from node.quorum.coordinator import RecordFactory
 from node.quorum.erasure_sets import SetView
 
 # Record annotations, in addition to those in node.model.versions.
-RETURNED = "returned"  # mark and time at the source, after a copy back
+RETURNED = "returned"  # id suffix and time at the source, after a copy back
 RETURNED_ID = "returned-id"  # the id of that version
 LOST = "lost"  # attributes that could not be kept, one per line
 ETAG = "source-etag"  # until the commit: the ETag to store instead of the computed one
@@ -53,7 +53,7 @@ _OF_DATA = frozenset(
 
 
 class Superseded(PreconditionFailed):
-    """A client has written or deleted the key here."""
+    """A client has written or deleted the key in this cluster, so the source's version is not copied."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +94,7 @@ def mark_client_modified(system: Mapping[str, str]) -> dict[str, str]:
 def source_version_id(record: Record) -> str:
     """Returns the id that a copy has at the source, or "" for the null version.
 
-    A copy made by release 0.1.0 has only its mark, which gives the id if that was a UUID.
+    A copy made by release 0.1.0 has only its id suffix, which gives the id if that was a UUID.
     """
     if RETURNED_ID in record.system:
         return record.system[RETURNED_ID]
@@ -142,7 +142,7 @@ class _CommitOptions(TypedDict, total=False):
 
 
 class _CopyCommitter(ObjectCommitter):
-    """Commits copies of versions."""
+    """Commits a version that was copied from the source, unless that would replace a client's write."""
 
     async def commit(
         self,
@@ -181,7 +181,7 @@ class _CopyCommitter(ObjectCommitter):
 
 
 class _RewriteCommitter(ObjectCommitter):
-    """Commits new data for the copy `old`, which keeps its id, time, tags, access list and protection."""
+    """Replaces the data of the migrated version `old`, keeping its id, time, tags, ACL and Object Lock state."""
 
     def __init__(self, deps: StoreDependencies, old: Record) -> None:
         super().__init__(deps.buckets, deps.writer, deps.versions)
@@ -229,7 +229,7 @@ class _UnlimitedQuotas(Quotas):
 
 
 class Importer(WriteOperations, MultipartOperations, DeleteOperations):
-    """The write operations of the object layer, adapted for copied versions."""
+    """Writes versions from the migration source, keeping their ids and times and ignoring quotas."""
 
     def __init__(self, deps: StoreDependencies, commits: ObjectCommitter | None = None) -> None:
         self._local = deps

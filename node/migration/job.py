@@ -23,7 +23,7 @@ _NO_KEYS = "\U0010ffff"
 
 
 class Task(StrEnum):
-    """A pass over the whole bucket."""
+    """The kind of work that a migration does in one pass over the whole bucket."""
 
     COPY = "copy"  # copy new and changed versions
     SWITCH = "switch"  # also delete versions that were deleted at the source
@@ -38,7 +38,7 @@ COPYING = (Task.COPY, Task.SWITCH, Task.REPAIR)
 
 
 class Counters(msgspec.Struct, frozen=True):
-    """`versions` and `size_bytes` count scanned versions, `dropped` deleted ones, `etags` those with a new ETag."""
+    """Counts a task's versions: scanned (`versions`, `size_bytes`), deleted (`dropped`), given a new ETag (`etags`)."""
 
     versions: int = 0
     size_bytes: int = 0
@@ -76,7 +76,7 @@ class ProgressSample(msgspec.Struct, frozen=True):
 
 
 class Totals(msgspec.Struct, frozen=True):
-    """What the cross-check counted.
+    """The versions and objects that verification counted in a second, independent listing of the source.
 
     The source lists `versions`, and `objects` as current. Of the versions, `copied` are here, and clients here have
     replaced or deleted `superseded`.
@@ -93,7 +93,7 @@ class Totals(msgspec.Struct, frozen=True):
 
 
 class CrossCheckResult(msgspec.Struct, frozen=True):
-    """The result of node.migration.cross_check. `findings` are by key; `unnamed` counts further ones."""
+    """The result of checking a second listing of the source. `findings` are by key; `unnamed` counts further ones."""
 
     totals: Totals
     findings: dict[str, str] = {}
@@ -101,7 +101,7 @@ class CrossCheckResult(msgspec.Struct, frozen=True):
 
 
 class Report(msgspec.Struct, frozen=True):
-    """A finished task. `named` holds the first failures and differences, and `unnamed` counts the others.
+    """The result of a finished task. `named` holds the first failures and differences; `unnamed` counts the rest.
 
     `totals` is None unless the task was a complete comparison: with the cross-check, and of the settings too.
     """
@@ -123,7 +123,7 @@ class SourceSize(msgspec.Struct, frozen=True):
 
 
 class Job(msgspec.Struct, frozen=True):
-    """The document of one migration. Times are wall-clock.
+    """The stored state of one bucket migration. Times are wall-clock.
 
     `cursor` precedes the unclaimed keys, and is None if there are none. `wanted` are the queued tasks. `waits` is
     why the migration is blocked. `whole` means that everything was copied and clients have not returned to the

@@ -1,7 +1,7 @@
 """Stores migration state in system documents, so that any node can resume a migration.
 
 `migration/jobs/<bucket>` is the migration (node.migration.job).
-`migration/deleted/<bucket>/<key> NUL <mark>` notes a version that a client deleted, so it is not copied again.
+`migration/deleted/<bucket>/<key> NUL <suffix>` records a version that a client deleted, so it is not copied again.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _PAGE = 1000
 
 
 class JobStore:
-    """Reads and updates migration documents. All methods may raise Unavailable."""
+    """Reads and updates the stored state of migrations. All methods may raise Unavailable."""
 
     def __init__(self, documents: Documents, lister: Lister) -> None:
         self._documents = documents
@@ -78,7 +78,7 @@ class JobStore:
     async def deleted(
         self, bucket: str, after: str, until: str, *, deadline: float
     ) -> dict[str, set[str]]:
-        """Returns the marks of deleted versions by key, after `after` up to `until` ("" for no limit)."""
+        """Returns the id suffixes of deleted versions by key, after `after` up to `until` ("" for no limit)."""
         root = f"{_DELETED}{bucket}/"
         found: dict[str, set[str]] = {}
         for name in await self._names(root, after, until, deadline):
@@ -87,7 +87,7 @@ class JobStore:
         return found
 
     async def deleted_of(self, bucket: str, key: str, *, deadline: float) -> set[str]:
-        """Returns the marks of one key's deleted versions."""
+        """Returns the id suffixes of one key's deleted versions."""
         names = await self._names(f"{_DELETED}{bucket}/{key}\0", "", "", deadline)
         return {name.rpartition("\0")[2] for name in names}
 
@@ -102,7 +102,7 @@ class JobStore:
             await self._documents.delete(name, expected=None, deadline=deadline)
 
     async def _names(self, root: str, after: str, until: str, deadline: float) -> list[str]:
-        """Lists the documents under `root`. `after` and `until` are object keys, without the mark suffix."""
+        """Lists the documents under `root`. `after` and `until` are object keys, without the id suffix."""
         found: list[str] = []
         cursor: bytes | None = f"{root}{after}".encode() + (b"\0\xff" if after else b"")
         end = f"{root}{until}\0".encode() + b"\xff"

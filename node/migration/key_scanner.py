@@ -22,14 +22,14 @@ _PAGE = 1000
 
 @dataclass(frozen=True, slots=True)
 class KeyBatch:
-    """Keys in order, up to and including `until`, which is "" at the end of the bucket."""
+    """The differences of consecutive keys, up to and including `until` ("" at the end of the bucket)."""
 
     diffs: tuple[KeyDiff, ...]
     until: str
 
 
 class KeyScanner:
-    """Builds the `KeyDiff`s of a migrating bucket."""
+    """Lists a migrating bucket at the source and in this cluster, and returns the differences by key."""
 
     def __init__(self, objects: ObjectStore, job_store: JobStore, clock: Clock) -> None:
         self._objects = objects
@@ -80,9 +80,8 @@ class KeyScanner:
     ) -> dict[str, tuple[SourceVersion, ...]]:
         found: dict[str, tuple[SourceVersion, ...]] = {}
         cursor: str | None = after
-        limit = (
-            MIGRATION_BATCH if until else _PAGE
-        )  # a range with an end was cut from a page of this size
+        # A range with an end was cut from a page of this size.
+        limit = MIGRATION_BATCH if until else _PAGE
         while cursor is not None and (not until or cursor.encode() < until.encode()):
             page = await source.lister.page(cursor, limit=limit)
             found |= {k: v for k, v in page.keys.items() if _between(k, after, until)}

@@ -37,7 +37,7 @@ class ListRequest:
 
 @dataclass(frozen=True, slots=True)
 class _MergedPage:
-    """Sorted rows. `after` is None on the last page."""
+    """One sorted page of the merged source and local listings. `after` is None on the last page."""
 
     rows: tuple[Row, ...]
     after: str | None

@@ -59,7 +59,7 @@ StreamFromSource = Callable[[FetchRequest], Awaitable[T]]
 
 
 class ReadThrough(ObjectStore):
-    """The object store that clients use. It overrides the operations that a migration affects."""
+    """The object store that clients use: it falls back to the source for buckets that are being migrated."""
 
     def __init__(
         self, local: ObjectStore, job_store: JobStore, importer: Importer, fetcher: Fetcher

@@ -18,7 +18,7 @@ Markers = tuple[tuple[str, str], ...]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RawPage:
-    """One response, in the source's order.
+    """One parsed listing response, with its entries in the source's order.
 
     `markers` are the query parameters that request the next page, or None on the last page. Their values are opaque:
     MinIO's NextKeyMarker, for example, is not a key.

@@ -38,7 +38,7 @@ Versions = tuple[SourceVersion, ...]
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """Keys with all their versions. `after` is the last key or common prefix, or None on the last page."""
+    """A listing page with all versions of its keys. `after` is its last key or common prefix; None at the end."""
 
     keys: dict[str, Versions]
     prefixes: tuple[str, ...]
@@ -47,7 +47,7 @@ class Page:
 
 @dataclass(slots=True)
 class _ListedRange:
-    """Everything under a prefix up to and including `until`, or to the end if that is None."""
+    """The entries listed under a prefix, complete up to and including `until` (None: to the end)."""
 
     keys: dict[str, Versions] = field(default_factory=dict)
     prefixes: set[str] = field(default_factory=set)
@@ -72,7 +72,7 @@ class _ListedRange:
 
 
 class SourcePages:
-    """Lists one bucket. Strings compare by code point, which is the byte order of UTF-8."""
+    """Lists a source bucket in byte order. Strings compare by code point, which is the byte order of UTF-8."""
 
     def __init__(self, name: str, bucket: RemoteBucket, versioned: bool) -> None:
         self._name = name

@@ -51,7 +51,7 @@ class SourceVersion:
 
 
 def version_suffix(record: Record) -> str:
-    """Returns the mark of a local version."""
+    """Returns the id suffix of a local version."""
     return sort_key_suffix(sort_key_of(record))
 
 

@@ -31,7 +31,7 @@ _Work = Callable[[Job, SourceBucket, KeyDiff, KeyOutcome], Awaitable[None]]
 
 
 class TaskRunner:
-    """`run` raises Unavailable if every key would fail now. A problem with one version is part of the outcome."""
+    """Runs a migration's current task on one key. Raises Unavailable only if every key would fail now."""
 
     def __init__(
         self,
@@ -58,6 +58,7 @@ class TaskRunner:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
     async def run(self, job: Job, source: SourceBucket, diff: KeyDiff) -> KeyOutcome:
+        """A problem with one version is part of the outcome."""
         outcome = KeyOutcome(diff.key)
         if job.task is not Task.REPAIR or diff.key.startswith(job.prefix):
             await self._work[job.task](job, source, diff, outcome)
@@ -207,7 +208,7 @@ async def _still_has(source: SourceBucket, key: str, record: Record) -> bool:
     )
     if is_known or source_id == NULL:
         return await source_has(source, key, source_id)
-    # A copy by an earlier version keeps only a mark. That gives the id at MinIO or Holdfast, but not at other servers.
+    # A copy by an earlier release keeps only an id suffix, which gives the id only at MinIO or Holdfast.
     for version in (source_id, public_id(record)):
         with suppress(CodedError):
             if await source_has(source, key, version):

@@ -265,7 +265,7 @@ class MigrationWorker:
             raise MigrationStopped()
 
     async def _count_ahead(self, job: Job, source: SourceBucket) -> None:
-        """Counts more of the source's versions for the time estimate. Only the node in charge does this."""
+        """Counts more of the source's versions for the time estimate. Only the leader node does this."""
         if job.ahead.after is None or not self._cluster.is_leader():
             return
         ahead = job.ahead

@@ -1,10 +1,10 @@
-"""Transitions object data to cold storage at remote targets, and sweeps those targets for unreferenced objects.
+"""Transitions object data to cold storage at remote targets, and deletes remote objects that are no longer used.
 
 A document names the remote object before its first byte is sent. The version's record is rewritten only after the
 upload is verified (node.object_jobs.cold_transfer), and the drives then free its shards. A crash before that point
 leaves the version unchanged and an unreferenced remote object, as does a later delete or overwrite.
 
-The node in charge scans the documents daily, counts the cold data, and deletes each unreferenced remote object and
+The leader node scans the documents daily, counts the cold data, and deletes each unreferenced remote object and
 then its document. It first rewrites the version, so that no record on an offline drive can refer to the object
 later. If in doubt, it keeps both. An object younger than COLD_GRACE_S may still be uploading. Clock skew is no risk
 here, because a node whose clock is off by more than minutes cannot sign requests for the target.
@@ -57,7 +57,7 @@ _RECOUNT_DELAY_FACTOR = 10  # an extra sweep waits this many times as long as th
 
 
 class _ColdObject(msgspec.Struct, frozen=True):
-    """The document that links a remote object to the version that it was uploaded for."""
+    """The stored link from a remote object to the version that it was uploaded for."""
 
     bucket: str
     key: str
@@ -68,7 +68,7 @@ class _ColdObject(msgspec.Struct, frozen=True):
 
 
 class _SweepProgress(msgspec.Struct, frozen=True):
-    """The stored progress of the daily sweep. `after` is its cursor, or "" between sweeps."""
+    """The stored progress of the daily scan for unreferenced remote objects. `after` is "" between scans."""
 
     day: int = 0
     after: str = ""
@@ -95,7 +95,7 @@ class _UploadBackoff:
 
 
 class ColdStorage:
-    """The cold storage job. `classes` maps each storage class to its TARGET/BUCKET."""
+    """Moves data to cold storage and cleans up there. `classes` maps each storage class to its TARGET/BUCKET."""
 
     def __init__(
         self,
@@ -197,7 +197,7 @@ class ColdStorage:
         return open_local
 
     async def run_once(self) -> None:
-        """The node in charge checks the targets every few minutes, and sweeps them at least once a day."""
+        """The leader node checks the targets every few minutes, and sweeps them at least once a day."""
         now = self._clock.monotonic()
         if now < self._next_run_at or not self._cluster.is_leader():
             return

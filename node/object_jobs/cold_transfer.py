@@ -32,7 +32,7 @@ class ColdObjectMissing(TargetFailed):
 
 
 class ColdRangeReader:
-    """Implements `ColdDataSource`: reads a byte range of a cold object from its target."""
+    """Reads a byte range of an object from its cold storage target. Implements `ColdDataSource`."""
 
     def __init__(self, endpoints: Endpoints) -> None:
         self._endpoints = endpoints

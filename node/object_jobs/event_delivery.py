@@ -1,6 +1,6 @@
 """Delivers events from the persistent queues (outboxes) of all nodes to their targets, in write order per key.
 
-The node in charge (the first online node) polls all outboxes. It sends an event on the second poll that finds it,
+The leader node (the first online node) polls all outboxes. It sends an event on the second poll that finds it,
 because by then it has also seen every event that was acknowledged before that write began, on any node. Events of
 one key are sent sequentially and different keys concurrently; polling continues during slow deliveries. An event is
 removed from its document after delivery, so delivery is at least once across crashes and failovers.
@@ -85,7 +85,7 @@ class _OutboxDocument:
 
 @dataclass(slots=True)
 class DeliveryStatus:
-    """The queued events by target and the current failure, while this node is in charge."""
+    """The number of queued events by target, and the current failure. Only the leader node fills it in."""
 
     waiting: Counter[str] = field(default_factory=Counter)
     problem: str = ""
@@ -105,7 +105,7 @@ class _DeliveryState:
 
 
 class DeliveryJob:
-    """The delivery job for one kind of outbox: notifications or replication."""
+    """Delivers the queued events of one kind, notifications or replication, for the whole cluster."""
 
     def __init__(
         self,
@@ -130,7 +130,7 @@ class DeliveryJob:
         self.status = DeliveryStatus()
 
     def is_due(self) -> bool:
-        """Returns whether this node should poll now. Cancels its deliveries if another node is in charge."""
+        """Returns whether this node should poll now. Cancels its deliveries if another node is the leader."""
         if not self._cluster.is_leader():
             self.stop()
             self._observer.events_waiting(0)
@@ -143,9 +143,7 @@ class DeliveryJob:
         if not self.is_due():
             return
         now = self._clock.monotonic()
-        if (
-            not self._sender.targets
-        ):  # still poll occasionally, to report events for unknown targets
+        if not self._sender.targets:  # still poll, to report events for unknown targets
             self._next_run_at = now + EVENTS_IDLE_INTERVAL_S
         try:
             await self._work()
@@ -154,7 +152,7 @@ class DeliveryJob:
             self._note(f"cannot read or update the outboxes: {reason}")
 
     def stop(self) -> None:
-        """Cancels the deliveries in progress. The next node in charge repeats them."""
+        """Cancels the deliveries in progress. The next leader node repeats them."""
         for worker in self._state.workers:
             worker.cancel()
         self._state = _DeliveryState()

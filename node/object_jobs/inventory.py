@@ -1,12 +1,12 @@
 """Writes daily and weekly S3 Inventory reports to their destination buckets.
 
-The node in charge works on one report at a time, one data file per step:
+The leader node works on one report at a time, one data file per step:
 1. Claim: record the file's key in the report's document, with a conditional write.
 2. Write the rows of as many versions as fit into the file or the job run.
 3. Record the file and the cursor in the document, with a conditional write.
 
 The manifests are built from the document alone. No state is kept in memory between steps, so a crash loses one
-file, which the next step deletes. If two nodes both act as the node in charge, one fails to record its file and
+file, which the next step deletes. If two nodes both act as the leader node, one fails to record its file and
 deletes it. Steps are idempotent. As at AWS, a report is a rolling snapshot: each row was correct when its page was
 read.
 """
@@ -60,7 +60,7 @@ _ORIGIN = RequestOrigin(principal="s3.amazonaws.com")
 
 
 class Report(msgspec.Struct, frozen=True):
-    """The stored progress of a configuration's latest report, which resumes after `version` of `key`.
+    """The stored progress of an inventory report, which resumes after `version` of `key`.
 
     `configuration` is the XML as of `begun_s`. `writing` is the key of a data file that is not in `files` yet.
     """
@@ -112,7 +112,7 @@ class _DataFileWriter:
 
 
 class InventoryJob:
-    """The inventory job. `problem` explains why a report is blocked."""
+    """Writes the S3 Inventory reports that are due. `problem` explains why a report is blocked."""
 
     def __init__(
         self,

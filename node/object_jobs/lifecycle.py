@@ -1,6 +1,6 @@
 """Applies lifecycle rules: expires objects, transitions them to cold storage and aborts incomplete uploads.
 
-The node in charge scans each bucket with rules once per day (UTC), and again after its settings change. The cursor
+The leader node scans each bucket with rules once per day (UTC), and again after its settings change. The cursor
 is stored, so the scan resumes after a restart or on another node. Concurrent scans are safe: each delete
 re-evaluates the rule in its write condition, and Object Lock still applies. Nothing is deleted while a drive is
 offline, because the space could not be reclaimed. A version that has not reached its replication target does not
@@ -104,7 +104,7 @@ class _Expiration:
 
 
 class Lifecycle:
-    """The lifecycle job."""
+    """Scans buckets daily and applies their lifecycle rules."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""Relocates objects to their owning erasure sets after pools are added, drained or reweighted.
+"""Moves objects between erasure sets after pools are added, drained or reweighted.
 
 During a placement change, requests find a key in either its owning or its previous set. One node scans each set:
 1. Copy each misplaced key to its owning set (node.repair.relocate).
@@ -94,7 +94,7 @@ class _SetState:
 
 
 class Rebalancer:
-    """The rebalancing job."""
+    """Finds objects that are in the wrong erasure set and moves them."""
 
     def __init__(
         self,

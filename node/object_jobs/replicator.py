@@ -80,7 +80,7 @@ class ReplicationAuthorizer(Protocol):
 
 
 class Replicator:
-    """Implements `EventSender` for replication. An event's `target` is a destination and `record` a version id."""
+    """Sends queued versions to replication targets. An event's `target` is a destination; `record` a version id."""
 
     def __init__(
         self,

@@ -2,7 +2,7 @@
 
 The record of a version has its replication status, so a scan recovers events that a full outbox rejected or that a
 crash lost. A scan runs every RESYNC_INTERVAL_S and after each rejection. An operator can request one that includes
-failed versions and those that predate the rules. The node in charge of delivery runs the scan and stores its
+failed versions and those that predate the rules. The leader node runs the scan and stores its
 cursor, so another node can resume it. The scan pauses while the queue is long, which leaves capacity for client
 writes.
 """
@@ -45,7 +45,7 @@ RESYNC_PAGE = 1000
 
 
 class Resync:
-    """The replication resync job."""
+    """Finds versions that still need replication and queues them again."""
 
     def __init__(
         self,

@@ -39,7 +39,7 @@ _CHANGED = (NoSuchBucket, NoSuchUpload, NoSuchVersion, PreconditionFailed, LockC
 
 
 class KeyVersions(Protocol):
-    """The key version lookups of node.identity.kms.keys.VaultKeys."""
+    """Looks up the versions of master keys in Vault. node.identity.kms.keys.VaultKeys implements it."""
 
     async def newest_version(self, key_id: str) -> int: ...
 
@@ -61,7 +61,7 @@ class RewrapCursor:
 
 @dataclass(slots=True)
 class RewrapBatchResult:
-    """`in_use` counts records by the key version that they were found under. `next` is None after the last step."""
+    """The result of one rewrap step. `in_use` counts records by master key version; `next` is None at the end."""
 
     newest_version: int
     next: RewrapCursor | None

@@ -17,7 +17,7 @@ _RETRYABLE = frozenset({408, 425, 429})  # 4xx statuses that are not about the e
 
 
 class Webhooks:
-    """Implements `EventSender` for webhooks."""
+    """Posts events to webhook URLs. Implements `EventSender`."""
 
     def __init__(self, targets: Mapping[str, str], post: Post) -> None:
         """`targets` maps names to URLs."""
@@ -46,4 +46,4 @@ class Webhooks:
         )
 
     async def give_up(self, event: Event) -> None:
-        """Does nothing: `Delivery` has logged the dropped event."""
+        """Does nothing: `DeliveryJob` has logged the dropped event."""

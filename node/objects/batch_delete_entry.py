@@ -1,4 +1,4 @@
-"""Types and checks that the batch delete modules share."""
+"""Describes one delete of a batch (DeleteObjects or lifecycle expiration)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commits an object's record according to the bucket's versioning state and current generation."""
+"""Commits the metadata record of a written or deleted object, with or without versioning."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from node.quorum.erasure_sets import SetView
 
 
 class ObjectCommitter:
-    """The last step of every object write and delete."""
+    """Commits an object's record, which is the last step of every write and delete."""
 
     def __init__(self, buckets: BucketRegistry, writer: Coordinator, versions: Versions) -> None:
         self._buckets = buckets

@@ -1,6 +1,6 @@
 """Finds a noncurrent version of a migrated object by the id that it had at the source.
 
-A version is stored under its sort key: its time, followed by a mark that is derived from the source's id. The id
+A version is stored under its sort key: its time, followed by a suffix that is derived from the source's id. The id
 alone does not give the time, so the sort keys of the object are listed once and cached.
 """
 
@@ -13,7 +13,7 @@ _CACHED_KEYS = 8  # so that visiting every version of a key does not list the ke
 
 
 class MigratedVersionIndex:
-    """Maps source ids to sort keys. `prefix` is the common prefix of one key's noncurrent versions."""
+    """Caches where migrated versions are stored, by source version id. `prefix` names a key's noncurrent versions."""
 
     def __init__(self, lister: Lister) -> None:
         self._lister = lister

@@ -33,7 +33,7 @@ ID_BYTES = 24
 
 
 class UploadRecords:
-    """Manages the records that node.objects.multipart creates."""
+    """Finds, lists and deletes the metadata records of multipart uploads and their parts."""
 
     def __init__(
         self,

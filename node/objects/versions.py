@@ -103,7 +103,7 @@ def split_noncurrent_name(name: str) -> tuple[str, str, str]:
 
 @dataclass(frozen=True, slots=True)
 class PlacedKey:
-    """A key with its owning erasure set."""
+    """A bucket and key, with the erasure set that stores them."""
 
     view: SetView
     bucket: str

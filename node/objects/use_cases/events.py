@@ -18,7 +18,7 @@ from node.quorum.lookup import LookupResult
 
 
 class EventQueue(MetadataUpdates):
-    """Adds events and versions to the outboxes. node.object_jobs.event_delivery sends them."""
+    """Queues notifications and replication after a write. node.object_jobs.event_delivery sends them."""
 
     async def announce(
         self,

@@ -16,7 +16,7 @@ from node.quorum.erasure_sets import Cluster
 
 @dataclass(frozen=True, slots=True)
 class ReplicationQueue:
-    """Writes replication outbox entries. They are only hints: a version's record lists its pending destinations."""
+    """Queues versions for replication. A lost entry is harmless: the record lists its pending destinations."""
 
     cluster: Cluster
     replication: Outbox
