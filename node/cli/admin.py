@@ -235,12 +235,10 @@ def _locks_release(api: AdminApi, resource: str) -> None:
 def _drive_accept(api: AdminApi, drive: Drive) -> None:
     """Put a drive into service that the node has refused as a precaution.
 
-    A node refuses an empty directory that is not a mount point, because the disk may only be unmounted. If you accept
-    it, the node formats it and rebuilds the drive's data there.
+    An empty directory that is not a mount point may be an unmounted disk. If accepted, it is formatted and rebuilt.
 
-    A drive that has lost recent writes (after a restore from a snapshot, for example) stays refused while too few
-    intact drives remain to rebuild it. If you accept it, the node uses its old contents: recent writes can be lost,
-    and deleted objects can reappear.
+    A drive that lost recent writes (an old snapshot, for example) is refused if too few drives remain to rebuild it.
+    If accepted, its old contents are used: recent writes can be lost, and deleted objects can reappear.
     """
     node, path = split_drive(drive)
     api.request("POST", "/drives/accept", {"node": node, "path": path})
