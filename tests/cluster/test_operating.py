@@ -7,6 +7,7 @@ import socket
 import stat
 import tarfile
 import time
+import tomllib
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -15,6 +16,8 @@ from urllib.parse import quote
 
 import pytest
 from botocore.exceptions import ClientError
+
+from iam.model import BUILT_IN_POLICIES
 
 from .dev_cluster import CREDENTIALS, DevCluster
 from .snapshots import connect
@@ -159,7 +162,8 @@ def test_config_apply_is_idempotent_and_export_round_trips(
     assert photos.get_object(Bucket="photos", Key="k")["ServerSideEncryption"] == "AES256"
 
     bare = world.run("config", "export").stdout
-    assert "ZOESACCESSKEY" in bare and SECRET not in bare and "built_in" not in bare
+    assert "ZOESACCESSKEY" in bare and SECRET not in bare
+    assert tomllib.loads(bare)["policies"].keys().isdisjoint(BUILT_IN_POLICIES)
     full = world.run("config", "export", "--with-keys").stdout
     assert SECRET in full
     for text in (bare, full):

@@ -684,6 +684,8 @@ async def test_navigation_shows_only_permitted_pages(console: Console) -> None:
     assert 'href="/cluster"' not in text and 'href="/users"' not in text
     assert (await client.get("/cluster")).status_code == 403
     root = await console.logged_in()
+    text = (await root.get("/buckets")).text
+    assert 'href="/cluster"' in text and 'href="/users"' in text
     assert (await root.get("/")).headers["location"] == "/cluster"
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 from pathlib import Path
 from typing import Any
@@ -155,7 +156,7 @@ def with_role(trusted: object) -> tuple[Directory, Role]:
 
 def assumed(**more: Any) -> Principal:
     session = Session(
-        access_key_id="HT", secret="s", issued_s=10.0, expires_s=20.0, account=ACCOUNT_ID,
+        access_key_id="HT", secret="session-secret", issued_s=10.0, expires_s=20.0, account=ACCOUNT_ID,
         role="writer", role_created_s=5.0, name="job", **more,
     )  # fmt: skip
     return Principal(
@@ -283,7 +284,9 @@ def test_session_token_opens_only_with_its_key() -> None:
     token = seal_session(session, b"k" * 32, b"n" * 12)
     assert open_session(token, [b"o" * 32, b"k" * 32]) == session
     assert open_session(token, [b"o" * 32]) is None
-    assert session.secret * 3 not in repr(session) and "policy" not in token
+    assert session.secret not in repr(session)
+    decoded = base64.urlsafe_b64decode(token)
+    assert session.secret.encode() not in decoded and session.policy.encode() not in decoded
     for wrong in ("", "x", "é", token[:-4], token + "AAAA", "A" * 20_000, token.swapcase()):
         assert open_session(wrong, [b"k" * 32]) is None
     assert proof_of("secret", "HT1") != proof_of("other", "HT1") != proof_of("other", "HT2")

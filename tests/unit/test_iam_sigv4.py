@@ -480,6 +480,7 @@ def test_requests_without_a_signature() -> None:
 
 def test_secrets_do_not_show() -> None:
     verified = check(PUBLISHED[0])
+    assert repr(verified.signing_key) not in repr(verified)
     assert verified.signing_key.hex() not in repr(verified)
     assert verified.seed_signature not in repr(verified)
     assert "f0e8bdb8" not in repr(sigv4.parse(PUBLISHED[0]))

@@ -110,4 +110,5 @@ async def test_altered_ciphertext_fails_the_read() -> None:
     sealed[777] ^= 1
     with pytest.raises(DataCorrupt, match="altered"):
         await read(0, len(data))
-    assert dataclasses.is_dataclass(key) and "00010203" not in repr(key)
+    assert dataclasses.is_dataclass(key)
+    assert repr(key.key) not in repr(key) and key.key.hex() not in repr(key)
