@@ -7,16 +7,11 @@ from __future__ import annotations
 
 import itertools
 import os
-import subprocess
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-import boto3
 import pytest
-from botocore.config import Config
-from botocore.exceptions import BotoCoreError, ClientError
 
 from node.config.options import RemoteTargetConfig, Secret
 from node.errors import CodedError
@@ -25,52 +20,25 @@ from node.runtime.http_client import HttpResponse
 from tests.compat.tool import CLIENTS
 from tests.conformance.one_node import running
 from tests.contract.test_migration import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
-from tests.servers.process import free_port
+from tests.servers.process import Servers, aws_client, free_port, request
 
 pytestmark = pytest.mark.timeout(300)
 KEY, SECRET = "source-key", "source-secret"
-START_S = 120.0
 SLOW_DOWN = HttpResponse(503, {}, b"<Error><Code>SlowDown</Code></Error>")
 DENIED = HttpResponse(403, {}, b"<Error><Code>AccessDenied</Code></Error>")
 
 
-@contextmanager
-def serving(program: str, *options: str) -> Iterator[Any]:
-    """Runs an S3 server and yields a client. `{port}` in an option is replaced with a free port."""
-    if not (CLIENTS / program).exists():
-        pytest.skip(f"scripts/test-setup.sh could not install {program}")
-    port = free_port()
-    command = [str(CLIENTS / program), *(option.format(port=port) for option in options)]
-    server = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    client = boto3.client(
-        "s3",
-        endpoint_url=f"http://127.0.0.1:{port}",
-        aws_access_key_id=KEY,
-        aws_secret_access_key=SECRET,
-        region_name="us-east-1",
-        config=Config(retries={"total_max_attempts": 1}, connect_timeout=5, read_timeout=60),
-    )
-    try:
-        end = time.monotonic() + START_S
-        while True:
-            try:
-                client.list_buckets()
-                break
-            except (BotoCoreError, ClientError):
-                assert server.poll() is None and time.monotonic() < end
-                time.sleep(0.1)
-        yield client
-    finally:
-        server.terminate()
-        server.wait(20)
-
-
 @pytest.fixture(scope="module")
 def rclone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
-    files = str(tmp_path_factory.mktemp("rclone"))
-    auth = ("--auth-key", f"{KEY},{SECRET}")
-    with serving("rclone", "serve", "s3", "--addr", "127.0.0.1:{port}", *auth, files) as client:
-        yield client
+    """Runs `rclone serve s3` and yields a client."""
+    if not (CLIENTS / "rclone").exists():
+        pytest.skip("scripts/test-setup.sh could not install rclone")
+    address, files = f"127.0.0.1:{free_port()}", tmp_path_factory.mktemp("rclone")
+    url, options = f"http://{address}", ("--addr", address, "--auth-key", f"{KEY},{SECRET}")
+    with Servers() as servers:
+        process = servers.start("rclone", [CLIENTS / "rclone", "serve", "s3", *options, files])
+        servers.wait("rclone", process, lambda: request("GET", url))
+        yield aws_client("s3", url, (KEY, SECRET))
 
 
 @pytest.fixture(scope="module")
