@@ -1,4 +1,7 @@
-"""Runs `holdfast dev` in a temporary directory as the cluster to benchmark."""
+"""Runs `holdfast dev` in a temporary directory as the cluster to benchmark.
+
+Unlike tests.cluster.dev_cluster, it uses the measured checkout's own `holdfast dev` and prefers tmpfs for the data.
+"""
 
 from __future__ import annotations
 

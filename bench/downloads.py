@@ -1,4 +1,4 @@
-"""Measures how many slow downloads affect a node's memory and a fast client: python -m bench.downloads
+"""Measures the effect of many slow downloads on node memory and a fast client: python -m bench.downloads
 
 Each slow client reads a 64 MiB object at 64 KiB/s. Prints their response statuses, each node's memory including its
 drive processes, and the throughput of a fast client in a separate process before and during the slow downloads.

@@ -1,4 +1,7 @@
-"""The cluster that `holdfast dev` plans, on loopback, with nodes that tests start and stop individually."""
+"""The cluster that `holdfast dev` plans, on loopback, with nodes that tests start and stop individually.
+
+Unlike bench.cluster, it does not run `holdfast dev` itself, which cannot restart a node with other settings.
+"""
 
 from __future__ import annotations
 
@@ -61,7 +64,7 @@ def run_cli(settings: Mapping[str, str], *words: str) -> CommandResult:
 
 
 class DevCluster:
-    """Has `pools` pools of `nodes` nodes, numbered from 1. `with` runs the first pool."""
+    """A local cluster with `pools` pools of `nodes` nodes, numbered from 1. `with` runs the first pool."""
 
     def __init__(
         self,

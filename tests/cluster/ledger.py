@@ -14,7 +14,7 @@ from .dev_cluster import ROOT, DevCluster
 
 
 class Ledger:
-    """Uses the bucket "ledger" through `nodes`. Keys start with the name of the journal."""
+    """A verifying client of the bucket "ledger" at `nodes`. Keys start with the name of the journal."""
 
     def __init__(self, world: DevCluster, journal: Path, *nodes: int) -> None:
         self.world, self.journal, self.nodes = world, journal, nodes

@@ -18,7 +18,7 @@ MASTER_KEY = "main"  # the master key for SSE-KMS
 
 
 class OneNode:
-    """`owner` and `other` are S3 clients of two accounts. `anonymous` sends unsigned requests."""
+    """A test server's S3 clients: `owner` and `other` belong to two accounts, and `anonymous` does not sign."""
 
     def __init__(self, server: S3TestServer) -> None:
         self.server = server

@@ -1,3 +1,5 @@
+"""Replays one crash point of a scenario with a trace, or lists the scenario's events."""
+
 from __future__ import annotations
 
 import sys

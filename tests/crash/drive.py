@@ -1,4 +1,4 @@
-"""A `MemoryDrive` whose flushes take time and which can lose power at any operation.
+"""Extends `MemoryDrive`, whose flushes are instant, with flushes that take time and a power-off at any operation.
 
 As in node.storage_engine.catalog.syncer, a write is visible immediately and durable after the next flush, and its
 response waits for that flush. A power-off keeps, loses or tears unflushed data: a prefix of the catalog's batches

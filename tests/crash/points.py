@@ -106,7 +106,7 @@ def distinct(victim: Victim, events: Iterable[Event]) -> Iterator[Point]:
 
 
 def thinned(points: Iterable[Point]) -> Iterator[Point]:
-    """Keeps one of the two `distinct` points per moment, still pairing every outcome with both restarts."""
+    """Keeps one of the two points per moment, still pairing every outcome with both restarts."""
     for index, point in enumerate(points):
         moment, late = divmod(index, 2)
         if late == (moment + 1) // 2 % 2:

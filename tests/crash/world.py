@@ -1,4 +1,4 @@
-"""An in-process cluster that numbers its events and can cut the power at any of them."""
+"""Extends the in-process cluster so that it numbers its events and can cut the power at any of them."""
 
 from __future__ import annotations
 

@@ -1,0 +1,1 @@
+"""Fakes and in-process servers that several test folders share."""

@@ -1,4 +1,7 @@
-"""A certificate authority for tests: it signs certificates for the loopback."""
+"""A certificate authority that issues loopback certificates for tests of Holdfast's own TLS.
+
+Unlike tests.servers.certificates, it can renew certificates and issue expired or otherwise unusable ones.
+"""
 
 from __future__ import annotations
 
@@ -33,10 +36,7 @@ class Authority:
         address: str = "127.0.0.1",
         uses: Sequence[x509.ObjectIdentifier] = (),
     ) -> TlsFiles:
-        """A certificate for `address` and its key; written again for the same name, a renewed one.
-
-        `uses`: what it may be used for (the extended key usage); none given: for everything.
-        """
+        """Issues or renews the certificate `name`. `uses` is its extended key usage, unrestricted if empty."""
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         paths = self._directory / f"{name}.crt", self._directory / f"{name}.key"

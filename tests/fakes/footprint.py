@@ -1,4 +1,4 @@
-"""How much an object remembers, without knowing what it calls its fields."""
+"""Counts the items that an object retains, so that tests can detect unbounded growth."""
 
 import gc
 from collections import deque
@@ -9,7 +9,7 @@ _SHARED = (type, ModuleType, FunctionType, MethodType)
 
 
 def remembered(owner):
-    """The items in all growing collections that can be reached from `owner`."""
+    """Returns the number of items in all mutable collections that are reachable from `owner`."""
     seen, ahead, items = {}, [owner], 0
     while ahead:
         one = ahead.pop()

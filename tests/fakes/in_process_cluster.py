@@ -2,6 +2,7 @@
 
 Everything from `Engine` down to the drive catalog is product code. RPCs are calls of the peer's handlers, and a
 node can lose power at any message. There are no heartbeats: peers declare it offline OFFLINE_AFTER_S later.
+Unlike tests.sim.world, it skips bootstrap, the RPC layer and HTTP, and tests run the background jobs themselves.
 """
 
 from __future__ import annotations

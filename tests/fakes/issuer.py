@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 
 class Issuer:
-    """The token endpoint responds to every code with `id_token`. While `broken`, every response is a 500."""
+    """An OpenID provider that exchanges every code for `id_token`. While `broken`, every response is a 500."""
 
     def __init__(self) -> None:
         self.keys = {"one": rsa.generate_private_key(public_exponent=65537, key_size=2048)}

@@ -1,7 +1,8 @@
 """An in-memory drive: the real catalog code over a sorted dict, with shard files in bytearrays.
 
-As on a real drive, `power_off` discards unflushed writes. tests/contract/test_drive_fake.py compares `MemoryEngine`
-with RocksDB.
+Unlike tests.sim.drive, it replaces the drive process instead of running it, so tests can edit shard files and refuse
+single operations. As on a real drive, `power_off` discards unflushed writes. tests/contract/test_drive_fake.py
+compares `MemoryEngine` with RocksDB.
 """
 
 from __future__ import annotations
@@ -152,7 +153,7 @@ class Disk:
 
 
 class MemoryDrive:
-    """Implements `DriveService` on a `Disk`, for one run of the drive process."""
+    """Implements `DriveService` in memory, for one run of the drive process."""
 
     on_change: Callable[[bool], None] | None = None
     on_failed: Callable[[bytes], None] | None = None

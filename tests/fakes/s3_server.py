@@ -125,7 +125,7 @@ class ShiftedClock(SystemClock):
 
 
 class S3TestServer:
-    """One node's S3 application and its parts. Use `listening` to serve it."""
+    """One node's S3 application and its parts, without a listening port."""
 
     def __init__(
         self,

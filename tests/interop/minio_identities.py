@@ -123,7 +123,7 @@ class Generator:
 
 @dataclass
 class Identities:
-    """By name: policies, the policies of users, groups as (members, policies), keys as (user, policy or None)."""
+    """IAM test data by name: policies, users' policies, groups as (members, policies), keys as (user, policy)."""
 
     policies: dict = field(default_factory=dict)
     users: dict = field(default_factory=dict)

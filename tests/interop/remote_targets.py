@@ -1,4 +1,4 @@
-"""Shared by the tests of cold data and replication: a MinIO in its own region, and a node with a file of targets."""
+"""Runs a MinIO as the remote target of a node, for the tests of cold storage and replication."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def target(url: str, keys: Sequence[str] = KEYS, region: str = REGION) -> str:
 
 
 class Targets:
-    """The node's targets `minio` and `proxy` lead to the same MinIO, with a user that has only `policy`."""
+    """A node whose targets `minio` and `proxy` lead to the same MinIO, with a user that has only `policy`."""
 
     def __init__(self, servers: Servers, policy: str) -> None:
         self.servers = servers

@@ -1,4 +1,4 @@
-"""A catalog of S3 requests that can be sent to any server, any number of times, to learn who may do what.
+"""Repeatable S3 requests that show which operations a server permits to each user.
 
 Nothing here uses the product's code: botocore signs the requests, and http.client sends them.
 """
@@ -24,7 +24,7 @@ ALLOWED, DENIED, MISSING = "allowed", "denied", "not implemented"
 
 @dataclass(frozen=True)
 class Probe:
-    """`request` is the method and the path. Names in braces are filled in by `Server.ask`."""
+    """A request template. `request` is the method and the path, with placeholders in braces."""
 
     name: str
     request: str

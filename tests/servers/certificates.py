@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 
 class Certificates:
-    """`ca`, `crt` and `key` are the paths of PEM files. The key is RSA, so Kubernetes can sign tokens with it."""
+    """The PEM files `ca`, `crt` and `key`. The key is RSA, so that Kubernetes can sign tokens with it."""
 
     def __init__(self, folder: Path) -> None:
         self.ca, self.crt, self.key = (str(folder / n) for n in ("ca.crt", "tls.crt", "tls.key"))

@@ -12,7 +12,7 @@ REGION = "garage"
 
 
 class Garage:
-    """`s3` may create buckets. `target` is the server's URL as HOLDFAST_REPLICATION_TARGETS takes it."""
+    """A Garage server. `s3` may create buckets, and `target` is its URL for HOLDFAST_REPLICATION_TARGETS."""
 
     def __init__(self, servers: Servers) -> None:
         self.servers, self.port = servers, free_port(2)

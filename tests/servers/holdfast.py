@@ -1,4 +1,7 @@
-"""A real Holdfast node with four drives, started and operated through its command line."""
+"""A real Holdfast node with four drives, started and operated through its command line.
+
+Unlike tests.cluster.dev_cluster, it runs the installed `holdfast serve` and shares its `Servers` with other programs.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ PROGRAM = Path(sys.executable).with_name("holdfast")
 
 
 class Holdfast:
-    """`s3` and `iam` are the root's clients. `target` is the node's URL with the root's credentials."""
+    """A Holdfast node. `s3` and `iam` are the root's clients, and `target` is its URL with the root's keys."""
 
     def __init__(self, servers: Servers, **env: Any) -> None:
         self.servers, self.port = servers, free_port(3)

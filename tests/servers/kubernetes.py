@@ -36,7 +36,7 @@ def _start_etcd(servers: Servers) -> str:
 
 
 class Kubernetes:
-    """`url` is the API server, with a certificate of `servers.tls`. It also issues the service-account tokens.
+    """A control plane whose API server, `url`, uses `servers.tls` and issues the service-account tokens.
 
     `token` belongs to a cluster administrator. Without `controllers`, only the API server runs.
     """

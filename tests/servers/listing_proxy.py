@@ -17,7 +17,7 @@ _HOP_BY_HOP = ("connection", "content-length", "transfer-encoding", "server", "d
 
 
 class ListingProxy:
-    """`hides(query, entry)` decides about each entry. Like most proxies, this one replaces the Server header."""
+    """A proxy that omits the entries for which `hides(query, entry)` is true, and replaces the Server header."""
 
     def __init__(self, servers: Servers, upstream: Any) -> None:
         self.hides: Callable[[dict[str, str], str], bool] = lambda query, entry: False

@@ -16,7 +16,7 @@ ALIAS = "old"
 
 
 class Minio:
-    """`s3` is the root's client. `target` is the server's URL as HOLDFAST_REPLICATION_TARGETS takes it."""
+    """A MinIO server. `s3` is the root's client, and `target` is its URL for HOLDFAST_REPLICATION_TARGETS."""
 
     def __init__(self, servers: Servers, *, region: str = "", tls: bool = False, **env: str):
         self.servers, self.port, self.region = servers, free_port(), region or "us-east-1"

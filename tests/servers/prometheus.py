@@ -36,7 +36,7 @@ def shortened_rules(factor: int) -> dict[str, Any]:
 
 
 class Prometheus:
-    """Scrapes `jobs` (the `host:port` targets of each job name) every second, with `shortened_rules(factor)`."""
+    """Scrapes `jobs` (the `host:port` targets of each job name) every second. `factor` shortens the rules."""
 
     def __init__(
         self, servers: Servers, jobs: Mapping[str, Sequence[str]], factor: int = 60

@@ -22,7 +22,7 @@ def flipped(data: bytes) -> bytes:
 
 
 class Proxy:
-    """Like a common reverse proxy, it replaces the Server header.
+    """A fault-injecting S3 proxy. Like a common reverse proxy, it replaces the Server header.
 
     `flips_uploads`: it changes one bit of each uploaded object or part.
     `drops_checksums`: it removes the digests of an upload and signs it again with `keys`, so that the server behaves

@@ -16,7 +16,7 @@ class Message(NamedTuple):
 
 
 class Rsyslog:
-    """`url` is a value for HOLDFAST_AUDIT. `module` is one of rsyslog's TCP inputs, imtcp or imptcp."""
+    """An rsyslog server. `url` is a value for HOLDFAST_AUDIT, and `module` is its TCP input, imtcp or imptcp."""
 
     def __init__(self, servers: Servers, module: str = "imtcp") -> None:
         self.servers, self.port = servers, free_port()

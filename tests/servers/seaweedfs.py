@@ -23,7 +23,7 @@ _IDENTITIES = {
 
 
 class SeaweedFS:
-    """`s3` is the root's client. `target` is the server's URL as HOLDFAST_REPLICATION_TARGETS takes it."""
+    """A SeaweedFS server. `s3` is the root's client, and `target` is its URL for HOLDFAST_REPLICATION_TARGETS."""
 
     def __init__(self, servers: Servers) -> None:
         self.port = free_port(2 * len(_PARTS))

@@ -16,7 +16,7 @@ PROVIDER = "corp"
 
 
 class Vault:
-    """Calling the object sends a request to Vault's API as the root.
+    """A Vault server. Calling the object sends a request to its API as the root.
 
     `settings` are the variables with which a node uses the transit engine. With `with_standby`, the data is in
     etcd and `standby` is a second server that answers with 307.

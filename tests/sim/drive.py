@@ -1,7 +1,8 @@
 """Runs the product's drive process in virtual time, on a simulated disk.
 
-`installed` replaces the file system by tests.sim.filesystem, RocksDB by `MemoryEngine` (a power-off keeps a prefix
-of the unsynced batches), the syncer and file threads by timers, and the socket pair by a delay.
+Unlike tests.fakes.memory_drive, it also runs the code for shard files, formatting and start-up. It replaces the file
+system by tests.sim.filesystem, RocksDB by `MemoryEngine` (a power-off keeps a prefix of the unsynced batches), the
+syncer and file threads by timers, and the socket pair by a delay.
 """
 
 from __future__ import annotations
@@ -510,7 +511,7 @@ _room: SimDrives | None = None
 
 
 def _here() -> SimDrives:
-    assert _room is not None, "only inside of `installed`"
+    assert _room is not None, "the storage engine is not patched"
     return _room
 
 

@@ -73,9 +73,9 @@ class Plan:
         ("list", 3),
     )
     nemeses: tuple[str, ...] | None = None
-    without: str = ""  # a rule of tests.sim.switches to switch off
+    without: str = ""  # the name of a protocol rule to switch off
     collect: bool = False  # collect tombstones as early as the protocol allows
-    guided: str = ""  # a key of tests.sim.guided.GUIDED, run instead of random faults
+    guided: str = ""  # a key of GUIDED, run instead of random faults
     workers: int = 1  # worker processes per node
     calm_s: float = CALM_S  # time allowed for recovery
 

@@ -1,6 +1,6 @@
 """Negative controls: with one protocol rule switched off, the simulation must find an anomaly.
 
-Each switch has a plan that leads to situations where the rule matters, scripted in tests.sim.guided if random
+Each switch has a plan that leads to situations where the rule matters, scripted in `GUIDED` if random
 faults rarely get there. With all rules on, the same plans must find nothing.
 """
 

@@ -1,7 +1,8 @@
 """A simulated cluster of complete nodes, in one process and in virtual time.
 
 Everything above the ports is product code, assembled by node.app.compose, and so is the storage engine. The clock,
-randomness, network (tests.sim.wire), disks (tests.sim.drive) and thread pool are simulated.
+randomness, network (tests.sim.wire), disks (tests.sim.drive) and thread pool are simulated. Unlike
+tests.fakes.in_process_cluster, it includes bootstrap, heartbeats, the RPC layer and the background jobs.
 
 A test passes an async function to `simulate`. That function starts the cluster, sends requests with `world.client`,
 and injects faults through `power_off`, `kill`, `freeze`, `world.network`, `world.drive` and a host's
