@@ -181,8 +181,8 @@ class Lookup:
         queue = self._cluster.reachable(view)
         if self._cluster.reach(view).slots < view.read_quorum:
             raise QuorumLost(
-                "no read quorum: {self._cluster.reach(view).slots} of {view.n} drives reachable, "
-                "{view.read_quorum} needed"
+                f"no read quorum: {self._cluster.reach(view).slots} of {view.n} drives reachable, "
+                f"{view.read_quorum} needed"
             )
         question = drive_ops.Fence(key, fence) if fence else drive_ops.Read(key, inline)
         op = drive_ops.encode(question)

@@ -526,8 +526,8 @@ def _promised(
         return max(epochs.values())
     if adopted is not None:
         raise QuorumLost(
-            "cannot restore the promises of a replacement drive: {len(epochs)} drives responded, "
-            "{promises_needed(view)} needed"
+            f"cannot restore the promises of a replacement drive: {len(epochs)} drives responded, "
+            f"{promises_needed(view)} needed"
         )
     return b""
 

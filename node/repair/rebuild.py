@@ -140,7 +140,7 @@ class DriveRebuilder:
         adopted = {s: a for s, a in answers.items() if isinstance(a, drive_ops.FenceState)}
         if len(adopted) < promises_needed(view):
             raise QuorumLost(
-                "no quorum for the rebuild: {len(adopted)} drives responded, {promises_needed(view)} needed"
+                f"no quorum for the rebuild: {len(adopted)} drives responded, {promises_needed(view)} needed"
             )
         fences: dict[str, int] = {}
         for promised in adopted.values():
@@ -195,7 +195,7 @@ class DriveRebuilder:
         pages = [page for page in answers.values() if isinstance(page, drive_ops.RawPage)]
         if len(pages) < promises_needed(view):
             raise QuorumLost(
-                "no quorum for the rebuild: {len(pages)} drives responded, {promises_needed(view)} needed"
+                f"no quorum for the rebuild: {len(pages)} drives responded, {promises_needed(view)} needed"
             )
         horizon = min((p.entries[-1].key for p in pages if p.more and p.entries), default=None)
         keys = {

@@ -260,8 +260,8 @@ class RedundancyScanner:
                 break
         if len(pages) < view.read_quorum:
             raise QuorumLost(
-                "no quorum for the redundancy scan: {len(pages)} of {view.n} drives responded, "
-                "{view.read_quorum} needed"
+                f"no quorum for the redundancy scan: {len(pages)} of {view.n} drives responded, "
+                f"{view.read_quorum} needed"
             )
         return pages
 
