@@ -1,1 +1,1 @@
-"""The node's view of its local drives: format.json, classification at startup, and the gate for drive operations."""
+"""Manages a node's local drives: their format.json, their classification at startup, requests and health checks."""

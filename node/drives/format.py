@@ -187,7 +187,7 @@ class Format(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return msgspec.structs.replace(self, pools=pools, drive_id=mine)
 
     def merged(self, other: Format) -> Format:
-        """Merges two formats of the same cluster (see `fits`), taking the newer value of each field.
+        """Merges two formats of the same cluster (see `is_compatible`), taking the newer value of each field.
 
         A forming format adds nothing to a formed one, because its bootstrap may never finish.
         """

@@ -1,4 +1,4 @@
-"""Sends all drive operations to the local drives and monitors each drive's health.
+"""Dispatches requests to the processes that serve this node's drives, and monitors each drive's health.
 
 An operation goes through Guard.start, which costs one future and no task. Arena slabs that it refers to stay pinned
 until the drive replies or its process exits, even after the guard has timed out.
@@ -89,7 +89,7 @@ _REFUSING = frozenset({DriveState.HUNG, DriveState.CONDEMNED})
 
 
 class DriveService(Protocol):
-    """A connection to a drive process, with lifecycle control. Implemented in node.runtime.drive_client."""
+    """Starts and stops the process that serves one drive, and sends it requests (see node.runtime.drive_client)."""
 
     on_change: Callable[[bool], None] | None
     on_failed: Callable[[bytes], None] | None
@@ -110,7 +110,7 @@ class DriveService(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalDrive:
-    """A snapshot of a local drive. `drive_id` is b"" until known; `usage` is from the last good check."""
+    """The status of a local drive. `drive_id` is b"" until known; `usage` is from the last good check."""
 
     index: int
     path: str
@@ -124,7 +124,7 @@ class LocalDrive:
 
 
 class _MonitoredDrive:
-    """The gate's mutable state for one drive."""
+    """The health and connection state of one local drive."""
 
     def __init__(self, index: int, path: str, service: DriveService, target: Target) -> None:
         self.index = index
@@ -151,7 +151,7 @@ class _MonitoredDrive:
 
 
 class DriveGate:
-    """Sends operations to local drives and returns encoded replies. Call `start` on the loop that uses it."""
+    """Sends requests to this node's drives with timeouts and checks their health. Call `start` on its event loop."""
 
     def __init__(
         self,
@@ -214,7 +214,6 @@ class DriveGate:
             self._check_now(drive)
 
     def on_state(self, listener: Callable[[LocalDrive], None]) -> None:
-        """Registers a listener for drive state changes."""
         self._listeners.append(listener)
 
     def on_full(self, listener: Callable[[LocalDrive], None]) -> None:
@@ -356,7 +355,7 @@ class DriveGate:
     async def call_by_index(
         self, index: int, op: drive_ops.DriveOp, *, deadline: float
     ) -> drive_ops.Reply:
-        """Like `ask`, but by index, for use before the id is known: FormatRead, FormatWrite, HealthCheck."""
+        """Like `request`, but by index, for use before the id is known: FormatRead, FormatWrite, HealthCheck."""
         drive = self._drives[index]
         return _checked(await self._call(drive, NO_DRIVE, op, None, deadline, ()))
 

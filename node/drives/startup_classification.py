@@ -9,7 +9,8 @@ from __future__ import annotations
 import enum
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 
 from erasure.geometry import MAX_SET_DRIVES
 from node.config.settings import ConfiguredPool, Settings
@@ -210,36 +211,27 @@ def _nodes_differ(stored: tuple[str, ...], listed: tuple[str, ...]) -> str:
 
 
 def _parse_response(place: ConfiguredDrive, answer: Answer) -> DriveProbe:
-    def found(kind: DriveStartupState, reason: str = "", value: Format | None = None) -> DriveProbe:
-        return DriveProbe(
-            node=place.node,
-            drive=place.drive,
-            path=place.path,
-            kind=kind,
-            reason=reason,
-            format=value,
-        )
+    found = partial(DriveProbe, node=place.node, drive=place.drive, path=place.path)
 
     if isinstance(answer, DriveFailed) and answer.fault == DriveFault.FOREIGN:
         return found(
-            DriveStartupState.FOREIGN,
-            f"contains data that does not belong to Holdfast ({answer.detail}): use an empty directory",
+            kind=DriveStartupState.FOREIGN,
+            reason=f"contains data that does not belong to Holdfast ({answer.detail}): use an empty directory",
         )
     if isinstance(answer, DriveFailed) and answer.fault == DriveFault.NOT_FOUND:
         return found(
-            DriveStartupState.SILENT,
-            "no such directory: mount the drive there, or create the directory",
+            kind=DriveStartupState.SILENT,
+            reason="no such directory: mount the drive there, or create the directory",
         )
     if isinstance(answer, HoldfastError):
-        return found(
-            DriveStartupState.SILENT, f"does not respond ({answer or type(answer).__name__})"
-        )
+        reason = f"does not respond ({answer or type(answer).__name__})"
+        return found(kind=DriveStartupState.SILENT, reason=reason)
     if not answer:
-        return found(DriveStartupState.EMPTY, "is empty")
+        return found(kind=DriveStartupState.EMPTY, reason="is empty")
     try:
-        return found(DriveStartupState.OURS, "", decode_format(answer))
+        return found(kind=DriveStartupState.OURS, format=decode_format(answer))
     except FormatError as error:
-        return found(DriveStartupState.FOREIGN, str(error))
+        return found(kind=DriveStartupState.FOREIGN, reason=str(error))
 
 
 def _majority(findings: Sequence[DriveProbe]) -> str | None:
@@ -285,10 +277,4 @@ def _check_membership(
 
 
 def _foreign(finding: DriveProbe, reason: str) -> DriveProbe:
-    return DriveProbe(
-        node=finding.node,
-        drive=finding.drive,
-        path=finding.path,
-        kind=DriveStartupState.FOREIGN,
-        reason=reason,
-    )
+    return replace(finding, kind=DriveStartupState.FOREIGN, reason=reason, format=None)

@@ -96,7 +96,6 @@ class MarkCommitted(msgspec.Struct, array_like=True, frozen=True, tag=4):
 
     @classmethod
     def of(cls, marks: Sequence[CommitNotice]) -> MarkCommitted:
-        """Builds the operation from one or more marks."""
         first = marks[0]
         return cls(first.key, first.epoch, first.missed, tuple(marks[1:]))
 
@@ -555,9 +554,7 @@ class DriveUsage(msgspec.Struct, array_like=True, frozen=True, tag=109):
     scrub: ScrubState = ScrubState()
     reserve_bytes: int = 0  # new data is refused when it would leave less than this free
     full: bool = False  # data was refused recently
-    counted_s: float = (
-        0.0  # wall-clock time of the last recount; 0 if the usage counters are unknown
-    )
+    counted_s: float = 0.0  # wall-clock time of the last recount; 0 if the counters are unknown
     rollback_checked: bool = True  # whether it may serve keys
     formatted: bool = True
 

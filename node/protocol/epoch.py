@@ -43,11 +43,6 @@ def initial_base(revision: int) -> bytes:
     return make((revision << _REVISION_SHIFT) + (1 << _REVISION_SHIFT - 1), bytes(ATTEMPT_BYTES))
 
 
-def text(epoch: bytes) -> str:
-    """Formats an epoch for logs."""
-    return f"{number(epoch)}.{epoch[8:].hex()}"
-
-
 class AttemptIdGenerator:
     """Generates unique attempt ids.
 

@@ -45,6 +45,8 @@ class DriveResponse:
 
 @dataclass(slots=True)
 class Verdict:
+    """What a quorum read found out about a key's current version."""
+
     outcome: ReadOutcome
     epoch: bytes = b""
     holders: frozenset[int] = frozenset()  # slots that hold `epoch`

@@ -1,4 +1,4 @@
-"""Defines the register, the model-checked state machine that a drive keeps per key in the commit protocol.
+"""Defines the model-checked state machine ("register") with which a drive votes on the writes to one key.
 
 A register has `highest`, the highest epoch accepted or promised, which never decreases, and the accepted entries
 from the newest committed one upward. For a key without entries, the drive's `floor` is a lower limit on `highest`.

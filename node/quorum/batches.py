@@ -21,7 +21,7 @@ async def call_slots(
 ) -> dict[int, list[drive_ops.Reply]]:
     """Returns each slot's replies in the order of its operations. Omits slots that did not reply to all of them.
 
-    `without` selects nodes not to wait for when a client is waiting: Cluster.is_quiet if other nodes can respond
+    `without` selects nodes not to wait for when a client is waiting: Cluster.is_straggler if other nodes can respond
     instead, else Cluster.is_unresponsive.
     """
     fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()

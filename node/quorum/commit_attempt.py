@@ -35,7 +35,7 @@ _CLOCKS_DIFFER_MS = 50  # clock drift of two machines over the life of an attemp
 
 
 class CommitAttempt:
-    """One try to commit a record under one epoch.
+    """One attempt to commit a record on a write quorum of drives.
 
     It is accepted once W drives vote yes, and permanently refused once more than n - W vote no or no drive can have
     accepted it. Otherwise it is in doubt.
@@ -50,7 +50,7 @@ class CommitAttempt:
         shards: Mapping[int, bytes] | None,
         staged: Collection[int] | None,
     ) -> None:
-        """See Coordinator.write for `shards` and `staged`."""
+        """See WriteCoordinator.write for `shards` and `staged`."""
         self.view = view
         self.key = key
         self.record = record
@@ -171,17 +171,17 @@ class CommitAttempt:
         return drive_ops.encode(drive_ops.CommitCopy(key, record, self.source, view))
 
     def sent_to(self, member: SetMember) -> None:
-        """Records that `encoded_op` was sent to each of the member's slots."""
+        """Records that `encode_op` was sent to each of the member's slots."""
         self._note_asked(member, member.slots)
 
     def response_lost(self, node: str, error: BaseException) -> None:
-        """Records a lost response, so that `send_again` retries it."""
+        """Records a lost response, so that `resend_lost` retries it."""
         self._fan_out.errors[node] = error
 
     # ---- votes ---------------------------------------------------------------------------------------
 
     def waits_for_any(self, quiet: Callable[[str], bool]) -> bool:
-        """Returns whether a response is pending from a node that is not `quiet`."""
+        """Returns whether a response is pending from a node that is not a straggler."""
         return not all(map(quiet, self._fan_out.pending))
 
     def survives_site_loss(self) -> bool:
@@ -249,7 +249,7 @@ class CommitAttempt:
     def until_only_quiet_pending(
         self, quiet: Callable[[str], bool], enough: Callable[[], bool]
     ) -> Awaitable[None]:
-        """Waits until `enough()` holds after a response or only `quiet` nodes are pending."""
+        """Waits until `enough()` holds after a response or only stragglers are pending."""
         return self._fan_out.until_only_quiet_pending(quiet, self._counting(enough))
 
     def _counting(self, enough: Callable[[], bool]) -> Callable[[], bool]:

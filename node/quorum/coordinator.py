@@ -210,8 +210,7 @@ class Coordinator:
     async def _lock_and_commit(
         self, attempt: CommitAttempt, name: tuple[str, str], deadline: float
     ) -> LockedKey | None:
-        """Sends the attempt with the lock request. Returns None if it reached no drive, so the write can start
-        over.
+        """Sends the attempt with the lock request. Returns None if it reached no drive, so it can start over.
 
         Otherwise the attempt was sent to all of its drives, is dead or is in doubt. Raises OutcomeUnknown if other
         writers keep the lock: a reader may still complete what some drives accepted.
@@ -265,7 +264,7 @@ class Coordinator:
             )
             if not enough() and round_.contended and attempt.pending:
                 left = deadline - self._clock.monotonic()
-                await attempt.until(enough, min(left, LOCK_LATE_S))  # as in KeyLocks.take
+                await attempt.until(enough, min(left, LOCK_LATE_S))  # as in KeyLocks.acquire
         except asyncio.CancelledError:
             self.locks.release(round_.close(), release, deadline)
             raise
@@ -351,7 +350,7 @@ class Coordinator:
         reachable = self._cluster.reachable(attempt.view)
         able = sum(len(attempt.slots_of(member)) for member in reachable)
         view, k, quorum = attempt.view, attempt.record.k, attempt.quorum
-        # Drives without the data receive it while the write is in doubt (`_completed_by_lookup`).
+        # Drives without the data receive it while the write is in doubt (`_complete_by_lookup`).
         if able < quorum and not self._cluster.can_reconstruct(view, able, k, quorum):
             raise QuorumLost(
                 f"no write quorum: {able} of {view.n} drives available, {quorum} needed"

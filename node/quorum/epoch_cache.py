@@ -33,7 +33,7 @@ class _LastWrite(msgspec.Struct, frozen=True, gc=False):
 
 
 class PredictedBaseEpoch(msgspec.Struct, frozen=True):
-    """A guessed base. Hit rates are kept per `kind`: (bucket, whether the key's last write is cached)."""
+    """A guess of a key's latest epoch. Hit rates are kept per `kind`: (bucket, whether the key is cached)."""
 
     base: bytes
     kind: tuple[str, bool]
@@ -41,7 +41,7 @@ class PredictedBaseEpoch(msgspec.Struct, frozen=True):
 
 
 class EpochCache:
-    """One node's cache of recent writes, floors and guess hit rates."""
+    """Predicts each key's latest epoch from recent writes, and tracks how often it is right."""
 
     def __init__(self) -> None:
         # Keyed by set as well: a key that is being relocated has a register in each.

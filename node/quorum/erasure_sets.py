@@ -1,4 +1,4 @@
-"""Gives a coordinator its view of the erasure sets and sends requests to their members.
+"""Maps keys to erasure sets, tracks which nodes and drives of a set are reachable, and sends requests to them.
 
 A slot is a position in a set, and the slots of one node are consecutive. Requests identify drives by id, so a
 replacement drive never responds for its predecessor.
@@ -99,7 +99,7 @@ class SetView:
         self.shards = _shards_by_rotation(self.drives_per_node, self.n)
         self.read_quorum = self.n - self.n // 2
         self.moving = topology.former_weights is not None  # keys may be in a previous set
-        self.reach: tuple[int, Topology, Reachability] | None = None  # cache of Cluster.reach
+        self.reach: tuple[int, Topology, Reachability] | None = None  # cached by Cluster
         sites = [topology.sites.get(node, "") for node in self.node_of]
         self.slots_by_site = tuple(
             frozenset(slot for slot in range(self.n) if sites[slot] == site)
@@ -148,6 +148,7 @@ class Cluster:
         self.me = topology.me
         self.cluster_id = topology.cluster_id
         self._earlier: list[weakref.ref[SetView]] = []
+        self.views: tuple[SetView, ...] = ()
         self.update(topology)
         self.member = member
         self.peers = peers
@@ -165,7 +166,7 @@ class Cluster:
     def update(self, topology: Topology) -> None:
         """Applies a drive replacement or pool change to all requests that start from now on."""
         self._earlier = [seen for seen in self._earlier if seen() is not None]
-        self._earlier += [weakref.ref(view) for view in getattr(self, "views", ())]
+        self._earlier += [weakref.ref(view) for view in self.views]
         self.nodes = topology.nodes
         self.lock_servers = topology.lock_servers
         self.topology = topology
@@ -344,14 +345,13 @@ class Cluster:
 
     def _finished(self, task: asyncio.Task[object]) -> None:
         self._tasks.discard(task)
-        if not task.cancelled():
-            task.exception()
+        ignore_result(task)
 
     # ---- requests to one member, as futures -----------------------------------------------------
     def prepare(
         self, member: SetMember, key: bytes, lock: bytes, *, epochs: bool = True, deadline: float
     ) -> asyncio.Future[bytes]:
-        """Sends PREPARE and returns an encoded Prepared. `epochs`: also read the highest epochs."""
+        """Sends PREPARE and returns an encoded PrepareResponse. `epochs`: also read the highest epochs."""
         ask = messages.PrepareRequest(lock, key, member.drives if epochs else ())
         if member.node == self.me:
             return self.member.prepare(ask, deadline=deadline)
@@ -401,7 +401,7 @@ class Cluster:
             drives = [view.drive_of[slot] for slot in member.slots if slot in slots]
             items = tuple((drive, op) for drive in drives for op in encoded)
             if items:
-                self.run_ops(member, items, deadline=deadline).add_done_callback(_consume)
+                self.run_ops(member, items, deadline=deadline).add_done_callback(ignore_result)
 
 
 @cache
@@ -416,6 +416,6 @@ def replies(answer: tuple[bytes, ...] | bytes) -> tuple[bytes, ...]:
     return messages.decode_replies(answer).replies if isinstance(answer, bytes) else answer
 
 
-def _consume(future: asyncio.Future[T]) -> None:
+def ignore_result(future: asyncio.Future[T]) -> None:
     if not future.cancelled():
         future.exception()

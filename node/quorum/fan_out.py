@@ -16,7 +16,7 @@ from node.errors import DeadlineExceeded
 K = TypeVar("K", bound=Hashable)
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
-_LOOK_S = 0.05  # how often `until_only_quiet_pending` checks for unresponsive nodes
+_LOOK_S = 0.05  # how often `wait_for_responsive` checks for unresponsive nodes
 
 
 def _never() -> bool:
@@ -83,7 +83,7 @@ class FanOut(Generic[K, T]):
     async def until_only_quiet_pending(
         self, silent: Callable[[K], bool], enough: Callable[[], bool] = _never
     ) -> None:
-        """Waits until `enough()` holds or only `silent` keys are pending. The futures must have deadlines."""
+        """Waits until `enough()` holds or only stragglers are pending. The futures must have deadlines."""
         while not enough() and not all(map(silent, self.pending)):
             await self.until(enough, _LOOK_S)
 

@@ -4,7 +4,7 @@ Each key keeps its own register, epoch and attempt, with the rules and outcomes 
 (node.quorum.coordinator). Only the messages are shared, and a drive syncs the commits of one message together.
 
     lock      all keys together: a server grants all or none, so no writer waits while holding some
-    read      one request per node (Lookup.find_many); unresolved keys are left out
+    read      one request per node (QuorumLookup.find_many); unresolved keys are left out
     commit    each record on the base that was read; the drives refuse it if the key was written since
     notify    one commit notification per drive
 

@@ -57,7 +57,7 @@ class KeyLocks:
         observer: LockMetrics,
         first_owner: int = 0,
     ) -> None:
-        """`first_owner_number` is where this process's owner numbers start. Each process has its own range."""
+        """`first_owner` is where this process's owner numbers start. Each process has its own range."""
         self._cluster = cluster
         self._clock = cluster.clock
         self._lookup = lookup

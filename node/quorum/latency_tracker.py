@@ -1,9 +1,9 @@
 """Tracks the response latency of each node, detects slow nodes and derives adaptive timeouts.
 
-The newest SPEED_SAMPLES latencies are kept per node and request kind, including this node's own, and `evaluate`
-compares them twice a second. A node is slow if its median is SLOW_FACTOR times the typical median in three
+The newest SPEED_SAMPLES latencies are kept per node and request kind, including this node's own, and are
+compared twice a second. A node is slow if its median is SLOW_FACTOR times the typical median in three
 consecutive evaluations, so that one pause of a busy machine does not count. Other nodes are then preferred. After
-SLOW_KEEP_S it is tried again, and a single evaluation either renews or clears its status. `late_after_s` is twice
+SLOW_KEEP_S it is tried again, and a single evaluation either renews or clears its status. The timeout is twice
 the slowest recent response of a typical node, between the floor and ceiling of the request kind. A slow node is not
 typical, so it never raises that timeout.
 
@@ -74,17 +74,13 @@ class LatencyTracker:
     def __init__(self, clock: Clock, site_of: Callable[[str], str] = lambda _node: "") -> None:
         self._clock = clock
         self._site_of = site_of
-        self._answers = {
-            work: defaultdict[str, _Samples](_Samples) for work in RequestKind
-        }  # by node
-        self._bounds_s: dict[RequestKind, dict[str, float]] = {
-            work: {} for work in RequestKind
-        }  # by site
+        self._answers = {work: defaultdict[str, _Samples](_Samples) for work in RequestKind}
+        # The adaptive timeouts by request kind and site.
+        self._bounds_s: dict[RequestKind, dict[str, float]] = {work: {} for work in RequestKind}
         self._slow_until: dict[tuple[str, RequestKind], float] = {}
         self.slow: frozenset[str] = frozenset()  # as of the last evaluation
 
     def note(self, work: RequestKind, node: str, seconds: float) -> None:
-        """Records the latency of one response."""
         answers = self._answers[work][node]
         answers.seconds.append(seconds)
         answers.count += 1

@@ -54,7 +54,7 @@ class LocalMember:
     def prepare(
         self, ask: messages.PrepareRequest, lock: LockReply | None = None, *, deadline: float
     ) -> asyncio.Future[bytes]:
-        """Locks the key and then reads it, so the read is not older than the grant. Returns an encoded Prepared.
+        """Locks the key and then reads it, so the read is not older than the grant. Returns a PrepareResponse.
 
         `lock` is the lock server's reply, once it has arrived.
         """

@@ -205,7 +205,7 @@ class Lookup:
             if verdict.outcome is ReadOutcome.VERSION:
                 found = self._found(asked, verdict)
                 if inline and not self._readable(found):
-                    if self._more(queue, fan_out) and self._clock.monotonic() < deadline:
+                    if (queue or fan_out.pending) and self._clock.monotonic() < deadline:
                         wanted = view.n
                         # Their shards are needed, so wait for quiet nodes too. Otherwise this would loop forever.
                         late_rounds = max(late_rounds, _ROUNDS_BEFORE_WAITING)
@@ -262,7 +262,7 @@ class Lookup:
     async def find_many(
         self, view: SetView, keys: Sequence[bytes], *, whole: bool = False, deadline: float
     ) -> dict[bytes, LookupResult]:
-        """Like `find_plain`, for a waiting client: queries R drives first and the rest only for unresolved keys.
+        """Like `find_committed`, for a waiting client: queries R drives first and the rest only for unresolved keys.
 
         `whole`: return only versions that k drives were seen to hold.
         """
@@ -360,8 +360,7 @@ class Lookup:
     async def freeze(
         self, former: SetView, key: bytes, *, inline: bool = False, deadline: float
     ) -> LookupResult:
-        """Fences a key in its previous erasure set, so that no older write can succeed there, and returns its
-        version.
+        """Returns a key's version in its previous erasure set, and fences it there against older writes.
 
         A reader that uses the old placement sees the fence and learns of the new one. Raises QuorumLost.
         """
@@ -376,10 +375,6 @@ class Lookup:
                 f"responded, {former.n - former.read_quorum + 1} needed"
             )
         return found
-
-    @staticmethod
-    def _more(queue: list[SetMember], fan_out: FanOut[str, tuple[bytes, ...] | bytes]) -> bool:
-        return bool(queue or fan_out.pending)
 
     async def _query(
         self,
@@ -524,9 +519,7 @@ class Lookup:
         resolve: bool,
         deadline: float,
     ) -> None:
-        """Takes a resolution step if `resolve`. Otherwise rereads the drives, because a write may have been in
-        flight.
-        """
+        """Takes a resolution step if `resolve`. Otherwise rereads the drives: a write may have been in flight."""
         if resolve:
             with contextlib.suppress(Undecided):  # the stragglers may still decide it
                 await self.resolve(asked, verdict, forwarded, deadline)
@@ -538,8 +531,7 @@ class Lookup:
     async def resolve(
         self, asked: _Responses, verdict: Verdict, forwarded: set[bytes], deadline: float
     ) -> None:
-        """Takes one step to resolve `verdict.epoch`, after which the caller evaluates again. Raises Undecided if
-        stuck.
+        """Takes one step to resolve `verdict.epoch`; the caller then evaluates again. Raises Undecided if stuck.
 
         `forwarded` has the epochs that were already resent. Drives that refused one for a reason other than its
         base (deleted bucket, no space) would refuse it again, so only a fence can resolve it.

@@ -20,7 +20,7 @@ class PrepareRequest(msgspec.Struct, array_like=True, frozen=True):
 
 
 class PrepareResponse(msgspec.Struct, array_like=True, frozen=True):
-    """The response to Prepare. `lock` is the lock server's reply; `states` is empty if it refused."""
+    """The response to PrepareRequest. `lock` is the lock server's reply; `states` is empty if it refused."""
 
     lock: bytes
     states: tuple[bytes, ...] = ()

@@ -36,7 +36,7 @@ class CompletionCheck:
         observer: RepairMetrics,
         log: Log,
     ) -> None:
-        """`filling` returns whether any node is known to be rebuilding a drive."""
+        """`rebuilding` returns whether any node is known to be rebuilding a drive."""
         self._cluster = cluster
         self._clock = cluster.clock
         self._census = census

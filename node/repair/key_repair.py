@@ -10,6 +10,7 @@ import contextlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from erasure.errors import NotEnoughShards
 from erasure.frame import verified
 from erasure.stripe import StripeLayout
 from node.buckets.repair_pause import PauseSwitch
@@ -35,7 +36,7 @@ from node.runtime.arena import Arena, SlabQuota
 from node.shards import stripes
 from node.shards.staging import ShardAssignment, ShardWriters, Stripe
 from node.shards.streams import ShardSources
-from node.shards.stripe_reader import StripeReader
+from node.shards.stripe_reader import StripeReader, skip_read_repair
 
 BUSY_REPAIR_GROUP_KEYS = 2  # group size while clients are active
 REPAIR_GROUP_BYTES = 4 * MIB  # object data per group; the rest is repaired singly
@@ -53,12 +54,12 @@ class RepairTask:
 
 @dataclass(frozen=True, slots=True)
 class RepairResult:
-    """The slots that have the version after a repair (`whole`), and those still missing it (`lacking`)."""
+    """The slots that have the version after a repair, and those that are still missing it."""
 
     whole: frozenset[int]
     lacking: frozenset[int]
     below_floor: frozenset[int] = frozenset()
-    unreachable: frozenset[int] = frozenset()  # those in `lacking` on offline nodes
+    unreachable: frozenset[int] = frozenset()  # those in `missing` on offline nodes
 
 
 class KeyRepairer:
@@ -121,7 +122,7 @@ class KeyRepairer:
         record alone if every drive that may have the data responds and too few have it. Raises QuorumLost or
         Undecided.
         """
-        found = await self._lookup.find(view, key, inline=True, everywhere=True, deadline=deadline)
+        found = await self.find_resolved(view, key, deadline=deadline)
         self._notify_holders(found)
         try:
             plan = self._plan(found, missed, adopted)
@@ -381,7 +382,7 @@ class KeyRepairer:
             return {slot: good[shard] for slot, shard in wanted.items()}
         try:
             data = stripes.decode_single_stripe(whole, record.size, record.k, record.n)
-        except stripes.NotEnoughShards as error:
+        except NotEnoughShards as error:
             raise QuorumLost(f"too few intact shards: {error}") from error
         frames = stripes.inline_frames(data, part.data_id, record.k, record.n)
         return {slot: frames[shard] for slot, shard in wanted.items()}
@@ -444,7 +445,7 @@ class KeyRepairer:
             holders,
             0,
             layout.stripes,
-            lambda slot, reason: None,
+            skip_read_repair,
             exclude=[row.slot for row in rows],
         )
         writers.start()

@@ -55,7 +55,7 @@ class RepairStatus:
 
 
 class _RetryBackoff:
-    """Ranks an object whose repair failed behind all others, for as long as it has been failing.
+    """Gives an object whose repair failed the lowest priority, for as long as it has been failing.
 
     Otherwise objects that lost too many shards would keep a node from those that it can save.
     """
@@ -84,7 +84,7 @@ class _RetryBackoff:
 
 @dataclass(frozen=True, slots=True)
 class DueRepair:
-    """A queue entry that is due. `waits`: it failed recently. `margin`: the object's spare shards."""
+    """A queue entry that is due. `in_backoff` means that its repair failed recently."""
 
     waits: bool
     margin: int

@@ -40,10 +40,11 @@ async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[b
     wanted: dict[int, list[drive_ops.DriveOp]] = {}
     dropped = 0
     for at, key in enumerate(keys):
-        states = {slot: state for slot, given in answers.items() if _is_state(state := given[at])}
+        replies = {slot: given[at] for slot, given in answers.items()}
+        states = {slot: r for slot, r in replies.items() if isinstance(r, drive_ops.KeyState)}
         if states.keys() != sound:
             continue
-        for epoch, entry, holders in _undecided(states):  # type: ignore[arg-type]
+        for epoch, entry, holders in _undecided(states):
             record = records.decode(entry.record)
             stands = len(holders) >= (record.k if record.kind == Kind.OBJECT else 1)
             op = drive_ops.MarkCommitted(key, epoch) if stands else drive_ops.Discard(key, epoch)
@@ -55,10 +56,6 @@ async def resolve_by_survivors(cluster: Cluster, view: SetView, keys: Sequence[b
     if wanted:
         await call_slots(cluster, view, wanted, deadline=deadline)
     return dropped
-
-
-def _is_state(reply: drive_ops.Reply) -> bool:
-    return isinstance(reply, drive_ops.KeyState)
 
 
 def _undecided(

@@ -1,7 +1,7 @@
 """Rebuilds a replacement drive from the other drives of its erasure set.
 
 The lost drive may have held, accepted or promised anything, so until the rebuild ends its replacement responds
-FILLING for keys that it does not have, which counts as no response. Coordinators may still be counting the lost
+REBUILDING for keys that it does not have, which counts as no response. Coordinators may still be counting the lost
 drive's votes, so the rebuild follows these rules (checked in tests/model, operation "rebuild"):
 
     view       The number of replacements in the set, which every commit carries. Each drive that takes part
@@ -184,9 +184,7 @@ class DriveRebuilder:
     async def _page(
         self, view: SetView, adopted: Collection[int], after: bytes
     ) -> tuple[list[bytes], bytes | None]:
-        """Returns the keys after `after` that other drives hold or promised, and the key up to which that is
-        complete.
-        """
+        """Returns the next keys that other drives hold or promised, and the key up to which the list is complete."""
         answers = await self._repairer.ask(
             view,
             dict.fromkeys(adopted, drive_ops.ListEntries(after, REDUNDANCY_SCAN_PAGE, epochs=True)),

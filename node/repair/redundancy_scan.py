@@ -50,7 +50,7 @@ class DegradedKey:
 class SetRedundancy:
     """The shard counts of one erasure set.
 
-    `by_shards` maps a shard count to a number of objects. `unasked` counts those whose only absent shards are on
+    `by_shards` maps a shard count to a number of objects. `unverified` counts those whose only absent shards are on
     drives that did not respond.
     """
 
@@ -81,7 +81,7 @@ class SetRedundancy:
 
 @dataclass(slots=True)
 class RedundancyReport:
-    """The result of a redundancy scan. `lacking` is a bounded list of degraded keys, for repair."""
+    """The result of a redundancy scan. `degraded` is a bounded list of degraded keys, for repair."""
 
     sets: list[SetRedundancy] = field(default_factory=list)
     lacking: list[DegradedKey] = field(default_factory=list)
@@ -111,7 +111,6 @@ class RedundancyReport:
 
     @property
     def short(self) -> list[bytes]:
-        """The keys in `lacking`."""
         return [each.key for each in self.lacking]
 
 
@@ -143,7 +142,7 @@ class ScanProgress:
 
 
 class RedundancyScanner:
-    """Runs redundancy scans, for a waiting caller (`take`) or in the background (`request`, `run_once`)."""
+    """Runs redundancy scans, for a waiting caller (`scan_now`) or in the background (`request_scan`, `run_once`)."""
 
     def __init__(self, cluster: Cluster, gate: DriveGate, throttle: Throttle) -> None:
         self._cluster = cluster

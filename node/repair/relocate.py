@@ -26,6 +26,7 @@ from node.shards.body_writer import BodyWriter, StoredBody
 from node.shards.inline import inline_bytes
 from node.shards.reader import InMemoryReader, ShardedObjectReader
 from node.shards.streams import ShardSources
+from node.shards.stripe_reader import skip_read_repair
 from node.shards.upload_bodies import CopySourceBody
 
 _UPLOAD_PARTS = records.catalog_key(records.SYSTEM_BUCKET, "part/")
@@ -149,7 +150,7 @@ class Relocator:
                     reading = InMemoryReader(record, data, 0, part.size)
                 else:
                     reading = ShardedObjectReader(
-                        self._sources, found, begin, begin + part.size, _nothing_to_do
+                        self._sources, found, begin, begin + part.size, skip_read_repair
                     )
                 try:
                     stored = await self._body_writer.store(
@@ -179,7 +180,3 @@ class Relocator:
     def _abandon(self, home: SetView, copy: _StagedCopy) -> None:
         for stored in copy.stored:
             self._body_writer.abandon(home, stored)
-
-
-def _nothing_to_do(_slot: int, _reason: str) -> None:
-    """Ignores a bad shard: the previous erasure set no longer needs repair."""

@@ -71,9 +71,8 @@ class Scrubber:
         self.states: dict[bytes, ScrubState] = {}  # by drive id; newer than the drive checks
         self._asked: set[bytes] = set()  # drives for which an operator requested a new pass
         self._hurried: set[bytes] = set()  # drives on which that pass is running
-        self._left: dict[
-            bytes, tuple[bytes, int]
-        ] = {}  # by drive id: the file and block at which the last run stopped
+        # By drive id: the file and block at which the last run stopped.
+        self._left: dict[bytes, tuple[bytes, int]] = {}
 
     def request(self) -> None:
         """Requests an immediate new pass over every drive of this node."""
@@ -86,11 +85,9 @@ class Scrubber:
         for drive in self._gate.local_drives():
             view = self._cluster.view_of_drive(drive.drive_id)
             usage = drive.usage
-            if drive.state is not DriveState.ONLINE or view is None or usage is None:
+            is_online = drive.state is DriveState.ONLINE
+            if not is_online or view is None or usage is None or usage.rebuilding:
                 self.states.pop(drive.drive_id, None)  # it may return with a different saved cursor
-                continue
-            if usage.rebuilding:
-                self.states.pop(drive.drive_id, None)
                 continue
             state = self.states.setdefault(drive.drive_id, usage.scrub)
             slot = view.drive_of.index(drive.drive_id)

@@ -26,7 +26,7 @@ TAKEOVER_DELAY_S = 10.0  # time that each node gets before the next takes over
 class _CandidateNodes:
     """The nodes that can repair a given set of missed slots (`able`, in set order).
 
-    `there_s` is how long the nodes with those slots have been online, or None if none is.
+    `online_s` is how long the nodes with those slots have been online, or None if none is.
     """
 
     able: tuple[str, ...]
@@ -34,9 +34,9 @@ class _CandidateNodes:
 
 
 class WorkAssignment:
-    """Caches the candidate nodes for the entries of one queue page, as of when the page was read.
+    """Determines which nodes can handle the entries of one queue page, as of when the page was read.
 
-    Queues grow to millions of entries, and nearly all of them miss the same few slots.
+    Results are cached: queues grow to millions of entries, and nearly all of them miss the same few slots.
     """
 
     def __init__(self, cluster: Cluster, view: SetView) -> None:
@@ -86,7 +86,6 @@ class PendingQueue:
         self._clock = cluster.clock
         self._gate = gate
         self._writes = writes
-        self.last_error = ""
 
     async def first(self) -> list[QueuePage]:
         """Returns the first page of each online drive, requested concurrently."""
@@ -102,13 +101,10 @@ class PendingQueue:
         for drive_id, view, answer in asked:
             try:
                 reply = drive_ops.decode_reply(await answer)
-            except HoldfastError as error:
-                self.last_error = str(error)
-                continue
+            except HoldfastError:
+                continue  # the drive is read again in the next run
             if isinstance(reply, drive_ops.PendingPage):
                 pages.append(self._page(drive_id, view, reply))
-            elif isinstance(reply, drive_ops.Failed):
-                self.last_error = f"{reply.fault} {reply.detail}"
         return pages
 
     async def after(self, page: QueuePage) -> QueuePage | None:
@@ -120,8 +116,7 @@ class PendingQueue:
             reply = await self._gate.ask(
                 page.drive_id, self._page_op(page.cursor), deadline=deadline
             )
-        except HoldfastError as error:
-            self.last_error = str(error)
+        except HoldfastError:
             return None
         if not isinstance(reply, drive_ops.PendingPage):
             return None

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from erasure import frame
+from erasure.errors import NotEnoughShards
 from node.errors import QuorumLost
 from node.quorum.lookup import Lookup, LookupResult
 from node.shards import stripes
-from node.shards.stripe_reader import ReadRepair, check_recoverable
+from node.shards.stripe_reader import ReadRepair, check_recoverable, skip_read_repair
 
 
 async def inline_bytes(
     lookup: Lookup,
     found: LookupResult,
-    read_repair: ReadRepair = lambda slot, reason: None,
+    read_repair: ReadRepair = skip_read_repair,
     *,
     deadline: float,
 ) -> bytes:
@@ -22,7 +23,7 @@ async def inline_bytes(
     """
     try:
         return _joined(found, read_repair)
-    except stripes.NotEnoughShards:
+    except NotEnoughShards:
         assert found.record is not None
         again = await lookup.find(
             found.view, found.key, inline=True, everywhere=True, deadline=deadline
@@ -30,8 +31,8 @@ async def inline_bytes(
         if again.record is None or again.record.epoch != found.record.epoch:
             raise QuorumLost("the object changed while its shards were being read") from None
         try:
-            return _joined(again, lambda slot, reason: None)
-        except stripes.NotEnoughShards as error:
+            return _joined(again, skip_read_repair)
+        except NotEnoughShards as error:
             raise QuorumLost(f"the object cannot be read now: {error}") from error
 
 

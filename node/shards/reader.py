@@ -1,4 +1,4 @@
-"""Streams an object's bytes to a client and limits the memory that a slow client holds.
+"""Reads an object, or a byte range of it, from its shards for a GET or a copy, using little memory for slow clients.
 
 Reading whole stripes ahead from k shards (node.shards.stripe_reader) is fast, but borrows several stripes of memory
 from the client's credit. Without that memory the object is read row by row. A row is one block of one shard, the
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import mmap
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 
 from erasure.frame import verified
@@ -54,7 +54,7 @@ def part_slices(record: Record, start: int, end: int) -> list[PartSlice]:
 
 
 class _UnlimitedCredit:
-    """The memory credit of internal readers such as copies, which are limited elsewhere."""
+    """A memory budget without a limit, for internal readers such as copies, which are limited elsewhere."""
 
     def borrow(self, nbytes: int, recall: object) -> bool:
         return True
@@ -86,7 +86,7 @@ class _ClientSpeed:
 
 
 class ShardedObjectReader:
-    """Implements `Reading` over shard files."""
+    """Streams a byte range of an object that is stored in shard files. Implements ObjectReader."""
 
     def __init__(
         self,
@@ -111,7 +111,7 @@ class ShardedObjectReader:
         self._recalled = False
         self._speed = _ClientSpeed()
         self._timer: asyncio.TimerHandle | None = None
-        self._end = _nothing_began
+        self._end: Callable[[], None] = lambda: None  # unregisters the read once it has begun
         self._doubted: dict[int, int] = {}  # by failed row: the stripe at which to retry
 
     @property
@@ -295,10 +295,6 @@ class ShardedObjectReader:
             frames.release()
 
 
-def _nothing_began() -> None:
-    """Does nothing: the read has not started."""
-
-
 def _mapped(payload: memoryview) -> memoryview:
     """Copies into an anonymous mapping, which returns to the OS when freed and does not fragment the heap."""
     if not payload:
@@ -309,7 +305,7 @@ def _mapped(payload: memoryview) -> memoryview:
 
 
 class InMemoryReader:
-    """Implements `Reading` over an object in memory."""
+    """Streams a byte range of an object that is already in memory. Implements ObjectReader."""
 
     def __init__(self, record: Record, data: bytes | bytearray, start: int, end: int) -> None:
         self.record = record

@@ -18,6 +18,7 @@ from node.errors import TargetFailed
 from node.limits import BUFFER_WAIT_S, SHARD_WRITER_LAG_S, STRIPES_IN_FLIGHT, SYNC_BUDGET_S
 from node.protocol import drive_ops
 from node.quorum import messages
+from node.quorum.erasure_sets import ignore_result
 from node.runtime.arena import PAGE_BYTES, Arena, Slab, SlabQuota
 from node.runtime.interfaces import Clock
 from node.shards.stripes import stripes_per_batch
@@ -195,9 +196,4 @@ class ShardReceiver:
     def _leave(self, drive: bytes) -> None:
         drop = drive_ops.StageDrop(self._data_id)
         call = self._gate.call(drive, drop, deadline=self._clock.monotonic() + SYNC_BUDGET_S)
-        call.add_done_callback(_consume)
-
-
-def _consume(future: asyncio.Future[bytes]) -> None:
-    if not future.cancelled():
-        future.exception()
+        call.add_done_callback(ignore_result)

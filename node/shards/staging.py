@@ -1,7 +1,7 @@
 """Streams the shards of an upload to the nodes of an erasure set, dropping nodes that fail or lag.
 
 The producer hands over stripe buffers. Each node has a sink that sends its slice of every buffer to that node's
-receiver (node.shards.receiver), over one stream for a peer. A buffer returns to the arena when the last sink is
+ShardReceiver, over one stream for a peer. A buffer returns to the arena when the last sink is
 done with it. A sink is dropped if it fails, or lags for SHARD_WRITER_LAG_S while enough others are ahead: the
 producer waits for W drives, never for all. Quiet or slow nodes may prolong an upload by half at most. `sync` makes
 the shards of the remaining sinks durable and returns the slots that have them.
@@ -279,9 +279,7 @@ class ShardWriters:
             self._cancel(behind)
 
     async def _laggards(self, stripes: int) -> list[ShardSink]:
-        """Waits until no live sink has more than `stripes` queued, or returns those that lag too long behind a
-        quorum.
-        """
+        """Waits until no live sink has more than `stripes` queued, or returns those that lag a quorum too long."""
         lagging_since = self._clock.monotonic()
         while True:
             self._check()

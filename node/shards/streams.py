@@ -1,4 +1,4 @@
-"""Streams shard frames from local and remote drives, and serves the downloads of peers.
+"""Streams shard data from local and remote drives for reads, and serves the shard reads of other nodes.
 
 A download message carries frames of one stripe: stripe (u32), index of the first shard in request order (u8), count
 (u8), mask of the shards that could be read (u16), then those frames.
@@ -221,9 +221,7 @@ class ShardStream:
             await frames.aclose()
 
     async def next(self, timeout_s: float) -> StripeFrames:
-        """Returns the next stripe's frames. Raises HoldfastError if the stream failed and TimeoutError if it is
-        late.
-        """
+        """Returns the next stripe's frames. Raises HoldfastError if the stream failed, TimeoutError if it is late."""
         if self._ready.empty():
             async with asyncio.timeout(timeout_s):
                 item = await self._ready.get()
@@ -251,9 +249,8 @@ class ShardSources:
         self.active_reads = ActiveReads(cluster)
         self._gate = gate
         self._arena = arena
-        self.row_reads = asyncio.Semaphore(
-            ROW_READ_CONCURRENCY
-        )  # each row is buffered several times in transit
+        # Each row is buffered several times in transit.
+        self.row_reads = asyncio.Semaphore(ROW_READ_CONCURRENCY)
         self.rebuilding = asyncio.Semaphore(ROW_REBUILD_CONCURRENCY)  # each holds a whole stripe
 
     def open(

@@ -28,6 +28,10 @@ _QUIET_COST = 100.0  # cost factor that makes a shard the last resort
 ReadRepair = Callable[[int, str], None]  # (slot, reason: "rotten", "missing", "late", "failed")
 
 
+def skip_read_repair(_slot: int, _reason: str) -> None:
+    """Ignores a bad shard, for callers that do not want it queued for repair."""
+
+
 def check_recoverable(record: Record, corrupt: int) -> None:
     """Raises DataCorrupt if more shards of one stripe failed their checksum than parity can replace."""
     if corrupt > record.n - record.k:
@@ -63,9 +67,8 @@ class StripeReader:
         self._read_repair = read_repair
         self._slot_of = {view.shard_at(slot, record.rotation): slot for slot in range(view.n)}
         self._bad: set[int] = set()
-        self._silent: set[int] = (
-            set()
-        )  # bad shards worth a retry: a late frame looks like a missing one
+        # Bad shards that are worth a retry, because a late frame looks like a missing one.
+        self._silent: set[int] = set()
         self._corrupt: set[int] = set()  # shards that failed their checksum in the current stripe
         self._lag_s = SHARD_READER_LAG_S
         self._times_again = 0

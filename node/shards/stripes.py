@@ -10,23 +10,11 @@ from collections.abc import Callable, Mapping, Sequence
 
 from erasure import frame
 from erasure.codec import get_codec
-from erasure.errors import NotEnoughShards
 from erasure.stripe import CHECKSUM_BYTES, StripeLayout
 from node.limits import MIB, STRIPE_BATCH
 from node.runtime.buffers import uninitialized_buffer
 
 DRIVE_RUN_BYTES = 2 * MIB  # maximum bytes of one shard in a batch of stripes
-
-__all__ = [
-    "NotEnoughShards",
-    "decode_single_stripe",
-    "encode",
-    "inline_frames",
-    "rebuild",
-    "row_views",
-    "stripes_per_batch",
-    "write_frame",
-]
 
 
 def row_views(buffer: memoryview, rows: int, frame_bytes: int) -> list[memoryview]:

@@ -34,7 +34,7 @@ class _HashingBody:
 
 
 class BytesBody(_HashingBody):
-    """Implements `Body` over bytes in memory."""
+    """An upload body that reads from bytes in memory."""
 
     def __init__(self, data: bytes) -> None:
         super().__init__()
@@ -50,7 +50,7 @@ class BytesBody(_HashingBody):
 
 
 class CopySourceBody(_HashingBody):
-    """Implements `Body` over an object that is being read."""
+    """An upload body that reads from another object."""
 
     def __init__(self, reading: ObjectReader) -> None:
         super().__init__()

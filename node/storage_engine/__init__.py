@@ -4,14 +4,15 @@ The node sends drive operations (node.protocol.drive_ops) over a socket and pass
 Metadata and small shards are stored in a RocksDB catalog, and larger shards in files. Operations that arrive
 together form one atomic batch, and a write is acknowledged only after the sync that covers it.
 
-- server, shared_server: the request loop, for a node without and with workers
+- server, multi_worker_server: the request loop, for a node without and with workers
 - store: an open drive, which routes each operation to catalog/ or shards/
 - catalog/: the commit protocol's registers, scans, repair queue and usage counters
 - shards/: writing, reading, verifying and deleting shard files
 - layout: the drive's directory, format.json and free space
-- ack_record, recheck: detection of lost writes after a failed sync
-- message_reader, worker_handoff, faults: socket framing and errors
+- ack_record, sync_failure_recovery: detection of lost writes after a failed sync
+- message_reader, worker_handoff, errors: socket framing and errors
 
-A PUT goes through Server.take, Store.run_catalog_op, KeyOps.commit and Store.end_batch. A large object's shard file
-is written first, through Store.start_file_op and ShardFiles. node.runtime.drive_process is the entry point.
+A PUT goes through DriveServer.handle_batch, DriveStore.run_catalog_op, KeyOps.commit and DriveStore.end_batch. A large
+object's shard file is written first, through DriveStore.start_file_op and ShardFiles. node.runtime.drive_process is the
+entry point.
 """

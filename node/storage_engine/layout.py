@@ -27,7 +27,7 @@ SPENT = "spent"  # marker in RETIRED: the rebuild has finished
 CATALOG, SHARDS, QUARANTINE = "catalog", "shards", "quarantine"
 # The drive's contents from before a rebuild. Intact shard files are salvaged from it.
 RETIRED = "retired"
-# Equals node.drives.format.VERSION, which drive processes do not import.
+# Equals node.drives.format_file.VERSION, which drive processes do not import.
 FORMAT_VERSION = 2
 _OWN_FILES = frozenset({FORMAT_TEMPORARY, CHECK_NAME, RETIRED})
 _OWN_DIRECTORIES = frozenset({CATALOG, SHARDS, QUARANTINE})
@@ -108,9 +108,9 @@ def mark_retired_obsolete(path: str) -> None:
 
 
 def quarantine_retired(path: str, before_s: float) -> None:
-    """Moves retired data that was spent before `before_s` to quarantine, which is purged after a day."""
+    """Moves retired data that became obsolete before `before_s` to quarantine, which is purged after a day."""
     aside = os.path.join(path, RETIRED)
-    with contextlib.suppress(OSError):  # there is none, or it is not spent
+    with contextlib.suppress(OSError):  # there is none, or it is still needed
         if os.stat(os.path.join(aside, SPENT)).st_mtime < before_s:
             os.rename(aside, os.path.join(path, QUARANTINE, f"{RETIRED}-{int(1000 * time.time())}"))
 

@@ -66,13 +66,10 @@ class MultiWorkerServer(Server):
         self._node = _ClientConnection(0, connection)
         self._callers = {0: self._node}
         self._arenas: dict[int, memoryview] = {}
-        self._checks: dict[
-            bytes, list[int]
-        ] = {}  # calls waiting for a check, by drive id; only the first was executed
+        # Calls waiting for a check, by drive id. Only the first was executed.
+        self._checks: dict[bytes, list[int]] = {}
         self._checking = threading.Lock()
-        self._unfinished: defaultdict[int, set[bytes]] = defaultdict(
-            set
-        )  # open shard files, by caller
+        self._unfinished = defaultdict[int, set[bytes]](set)  # open shard files, by caller
 
     def run(self) -> None:
         self.try_open()
@@ -146,7 +143,7 @@ class MultiWorkerServer(Server):
         try:
             op = drive_ops.decode_op(payload)
         except msgspec.MsgspecError:
-            return  # `take` reports the error
+            return  # `handle_batch` reports the error
         if isinstance(op, drive_ops.StageOpen):
             self._unfinished[caller].add(op.data_id)
         elif isinstance(op, drive_ops.StageSync | drive_ops.StageDrop):

@@ -44,7 +44,7 @@ _DAMAGED = frozenset({DriveFault.CORRUPT, DriveFault.ROLLED_BACK})
 
 
 class Server:
-    """Serves one drive over one socket. Call `run`, or drive it with `try_open`, `take` and `close`."""
+    """Serves one drive over one socket. Call `run`, or drive it with `try_open`, `handle_batch` and `close`."""
 
     def __init__(
         self,
@@ -152,9 +152,7 @@ class Server:
             self._ack_record.doubt()
 
     def _verdict(self) -> DriveFault:
-        """Returns the fault that a condemned drive reports. Catalog damage is kept, since a restart would not fix
-        it.
-        """
+        """Returns the fault that a condemned drive reports. Catalog damage is kept: a restart would not fix it."""
         damaged = self.condemned is not None and self.condemned.fault in _DAMAGED
         return self.condemned.fault if self.condemned and damaged else DriveFault.CONDEMNED
 

@@ -1,4 +1,4 @@
-"""An open drive: owns its catalog, shard files and syncer, and routes each drive operation to them."""
+"""Opens a drive's metadata catalog and shard files, and routes each drive operation to one of them."""
 
 from __future__ import annotations
 
@@ -28,11 +28,15 @@ from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
 from node.storage_engine.catalog.syncer import Encoded, Syncer
-from node.storage_engine.catalog.watermarks import WatermarkStore, rolled_back_error
+from node.storage_engine.catalog.watermarks import (
+    WatermarkStore,
+    mark_rolled_back,
+    rolled_back_error,
+)
 from node.storage_engine.errors import DriveError
 from node.storage_engine.shards import direct_io, orphan_sweep
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
-from node.storage_engine.shards.files import ShardFiles
+from node.storage_engine.shards.files import Finish, ShardFiles
 
 # Files synced this long before a failed sync (one health check interval) are verified again.
 RECHECK_WINDOW_S = 3.0
@@ -60,16 +64,12 @@ class DriveOptions:
     unlink_after_s: float = limits.DRIVE_UNLINK_AFTER_S
 
 
+@dataclass(frozen=True, slots=True)
 class ReplyChannel:
-    """Thread-safe callbacks that send replies and condemn the drive."""
+    """Thread-safe callbacks that send replies and take the drive out of service after a failed write."""
 
-    def __init__(
-        self,
-        send: Callable[[Sequence[Encoded]], None],
-        condemn: Callable[[DriveError], None],
-    ) -> None:
-        self.send = send
-        self.condemn = condemn
+    send: Callable[[Sequence[Encoded]], None]
+    condemn: Callable[[DriveError], None]
 
 
 class Store:
@@ -187,7 +187,7 @@ class Store:
             return run_batched_ops(self.run_catalog_op, op)
         function = self._handlers.get(type(op))
         if not self._rollback_checked and not isinstance(op, _ALLOWED_BEFORE_ROLLBACK_CHECK):
-            self._rollback_checked = self._watermarks.rollback_checked
+            self._rollback_checked = self._ack_record.rollback_checked
             if not self._rollback_checked:
                 raise DriveError(DriveFault.REBUILDING, "the rollback check has not finished")
         return None if function is None else function(op)
@@ -222,9 +222,9 @@ class Store:
             case drive_ops.ShardScan():
                 self.files.scan(op, finish)
             case drive_ops.IdentityRead():
-                self.files.run(self._identity.read, finish)
+                self.files.submit(self._identity.read, finish)
             case drive_ops.IdentityWrite():
-                self.files.run(partial(self._identity.write, op, self._space), finish)
+                self.files.submit(partial(self._identity.write, op, self._space), finish)
             case drive_ops.HealthCheck():
                 threading.Thread(
                     target=self._check, args=(finish,), name="check", daemon=True
@@ -284,7 +284,7 @@ class Store:
             for data_id in self._unlinks.due(all_of_them=True):
                 self.files.unlink(data_id)
 
-    def _drop(self, data_id: bytes, finish: Callable[[drive_ops.Reply | DriveError], None]) -> None:
+    def _drop(self, data_id: bytes, finish: Finish) -> None:
         referenced = self.catalog.data(data_id) is not None
         if data_id in self.catalog.staged:
             self.catalog.drop_staged(data_id)
@@ -355,7 +355,7 @@ class Store:
         self.catalog.add_staged(data_id, size)
         self._ack_record.file_synced(data_id)
 
-    def _check(self, finish: Callable[[drive_ops.Reply | DriveError], None]) -> None:
+    def _check(self, finish: Finish) -> None:
         try:
             finish(self._usage())
         except DriveError as error:
@@ -405,7 +405,7 @@ class Store:
             self._space.reserve_bytes,
             self._space.full,
             catalog.tallies.counted_s,
-            self._watermarks.rollback_checked,
+            self._ack_record.rollback_checked,
         )
 
     def _recheck(self) -> None:
@@ -455,18 +455,8 @@ def _check_acknowledged_writes(engine: Engine, ack_record: AckRecord) -> None:
     """Raises DriveError(ROLLED_BACK) if the catalog lacks writes that an earlier process acknowledged."""
     if engine.sequence() >= ack_record.durable:
         return
-    with contextlib.suppress(
-        DriveError
-    ):  # persist the flag if possible, so that it survives a node restart
-        engine.write(
-            {
-                row_format.ROW_ROLLED_BACK: row_format.append_checksum(
-                    row_format.ROW_ROLLED_BACK, b""
-                )
-            },
-            {},
-        )
-        engine.flush()
+    with contextlib.suppress(DriveError):  # if it can be written, the flag survives a node restart
+        mark_rolled_back(engine)
     raise rolled_back_error()
 
 

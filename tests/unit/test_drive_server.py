@@ -533,7 +533,7 @@ def test_clean_shutdown_unlinks_queued_files(
     assert store is not None
     busy = threading.Event()
     for _ in range(limits.DRIVE_FILE_THREADS):
-        store.files.run(lambda: busy.wait(LONG_S), lambda _: None)
+        store.files.submit(lambda: busy.wait(LONG_S), lambda _: None)
     try:
         served.ask(drive_ops.StageDrop(data))
         finished = time.monotonic() + LONG_S

@@ -98,7 +98,7 @@ def test_offline_node_is_never_reported_healthy() -> None:
         scanner.request()
         with pytest.raises(HoldfastError):
             await at(world, 1, scanner.run_once(world.clock.monotonic() + 60))
-        assert scanner.problem and scanner.running
+        assert "4 of 16" in scanner.problem and scanner.running
         for number in (2, 3, 4):
             await world.power_on(number)
         done = await at(world, 1, scanner.run_once(world.clock.monotonic() + 60))

@@ -1,12 +1,12 @@
 """A drive's open metadata catalog: its RocksDB database, unwritten changes and in-memory indexes.
 
 All operations from one socket read are applied in order to an overlay, which `write_pending_batch` writes as one
-atomic, numbered RocksDB batch. The syncer advances `durable` to the last batch written before its flush began. A row
+atomic, numbered RocksDB batch. The flusher advances `durable` to the last batch written before its flush began. A row
 changed by a synced operation is marked with its batch number, and replies about that row wait until it is durable, so
 no reply reveals state that a power failure could undo. Commit flags, discards and queue rows are not marked, because
 they stay true even if this drive loses them.
 
-Only the serving thread uses this class, except for `durable` (the syncer) and `add_staged` (file threads).
+Only the serving thread uses this class, except for `durable` (the flusher) and `add_staged_file` (file threads).
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _NOTHING = Register()  # the register of an unknown key
 
 
 class Catalog:
-    """The rows of one drive. Construction loads the indexes and may raise DriveError(CORRUPT)."""
+    """The metadata database of one drive. Construction loads the indexes and may raise DriveError(CORRUPT)."""
 
     def __init__(
         self,
@@ -86,29 +86,16 @@ class Catalog:
                     "the catalog has lost its drive id: restore it, or rebuild the drive "
                     "with `holdfast drive rebuild`",
                 )
-            self.put(
-                row_format.ROW_DRIVE, row_format.append_checksum(row_format.ROW_DRIVE, drive_id)
-            )
-            self.put(
-                row_format.ROW_FORMAT,
-                row_format.encode_generation(row_format.ROW_FORMAT, row_format.CATALOG_FORMAT),
-            )
+            self.put_checksummed(row_format.ROW_DRIVE, drive_id)
+            self.put_number(row_format.ROW_FORMAT, row_format.CATALOG_FORMAT)
             if not new_cluster:
-                self.put(
-                    row_format.ROW_REBUILDING,
-                    row_format.append_checksum(row_format.ROW_REBUILDING, b""),
-                )
+                self.put_checksummed(row_format.ROW_REBUILDING, b"")
             self.tallies.complete()
             clean = True
         else:
             if row_format.verified_payload(row_format.ROW_DRIVE, known) != drive_id:
                 raise DriveError(DriveFault.CORRUPT, "the catalog belongs to another drive")
-            version = self.get(row_format.ROW_FORMAT)
-            stored = (
-                0
-                if version is None
-                else row_format.decode_generation(row_format.ROW_FORMAT, version)
-            )
+            stored = self._get_number(row_format.ROW_FORMAT)
             if not 1 <= stored <= row_format.CATALOG_FORMAT:
                 raise DriveError(
                     DriveFault.CORRUPT, "the catalog's format is not supported by this release"
@@ -124,10 +111,7 @@ class Catalog:
         for version in range(stored, row_format.CATALOG_FORMAT):
             STEPS[version](self)
             # The version is written in the same batch, so a power failure cannot leave a step half done.
-            self.put(
-                row_format.ROW_FORMAT,
-                row_format.encode_generation(row_format.ROW_FORMAT, version + 1),
-            )
+            self.put_number(row_format.ROW_FORMAT, version + 1)
             self.write_pending_batch()
             self.engine.flush()
 
@@ -135,19 +119,17 @@ class Catalog:
         floor = self.get(row_format.ROW_FLOOR)
         if floor is not None:
             self.floor = row_format.verified_payload(row_format.ROW_FLOOR, floor)
-        view = self.get(row_format.ROW_VIEW)
-        if view is not None:
-            self.view = row_format.decode_generation(row_format.ROW_VIEW, view)
-        for row, value in self._all(row_format.IN_DOUBT):
+        self.view = self._get_number(row_format.ROW_VIEW)
+        for row, value in self.scan_rows(row_format.IN_DOUBT):
             key, epoch = row_format.split_in_doubt(row)
             self.in_doubt.setdefault(key, {})[epoch] = row_format.decode_timestamp(row, value)
-        for row, value in self._all(row_format.BUCKET):
+        for row, value in self.scan_rows(row_format.BUCKET):
             self.generations[row[1:]] = row_format.decode_generation(row, value)
-        for row, value in self._all(row_format.STAGED):
+        for row, value in self.scan_rows(row_format.STAGED):
             self.staged[row[1:]] = row_format.decode_staged(row, value)
-        self.queue_depth = sum(1 for _ in self._all(row_format.QUEUE))
-        self.tombstones = sum(1 for _ in self._all(row_format.TOMBSTONE))
-        self.tallies.load(self._all(row_format.USAGE))
+        self.queue_depth = sum(1 for _ in self.scan_rows(row_format.QUEUE))
+        self.tombstones = sum(1 for _ in self.scan_rows(row_format.TOMBSTONE))
+        self.tallies.load(self.scan_rows(row_format.USAGE))
         self.scrub = self._load_scrub()
 
     def _load_scrub(self) -> drive_ops.ScrubState:
@@ -166,13 +148,15 @@ class Catalog:
         self.scrub = drive_ops.ScrubState(started_s=self.wall(), finished_s=self.scrub.finished_s)
         self.put(row_format.ROW_SCRUB, row_format.encode(row_format.ROW_SCRUB, self.scrub))
 
-    def _all(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-        return self.engine.scan(prefix, row_format.prefix_upper_bound(prefix))
+    def scan_rows(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        """Yields the written rows of one kind whose key follows `after`. The pending batch is not included."""
+        start = prefix + (after + b"\0" if after else b"")
+        return self.engine.scan(start, row_format.prefix_upper_bound(prefix))
 
     def close(self, *, clean: bool) -> None:
         """Writes the last batch and closes. `clean` means that the next start needs no sweep."""
         if clean:
-            self.put(row_format.ROW_CLEAN, row_format.append_checksum(row_format.ROW_CLEAN, b""))
+            self.put_checksummed(row_format.ROW_CLEAN, b"")
         try:
             self.write_pending_batch()
             self.engine.flush()
@@ -187,6 +171,16 @@ class Catalog:
 
     def put(self, row: bytes, value: bytes) -> None:
         self._rows[row] = value
+
+    def put_checksummed(self, row: bytes, payload: bytes) -> None:
+        self.put(row, row_format.append_checksum(row, payload))
+
+    def put_number(self, row: bytes, number: int) -> None:
+        self.put(row, row_format.encode_generation(row, number))
+
+    def _get_number(self, row: bytes) -> int:
+        value = self.get(row)
+        return 0 if value is None else row_format.decode_generation(row, value)
 
     def delete(self, row: bytes) -> None:
         self._rows[row] = None
@@ -237,7 +231,6 @@ class Catalog:
 
     # ---- registers -------------------------------------------------------------------------------
     def load(self, key: bytes) -> Register:
-        """Loads a key's register."""
         if not 0 < len(key) <= MAX_KEY_BYTES:
             raise invalid_key_error(key)
         row = row_format.REGISTER + key
@@ -259,7 +252,7 @@ class Catalog:
         self.in_doubt.setdefault(key, {})[epoch] = since_s
 
     def cache_register(self, key: bytes, register: Register) -> None:
-        """Caches a register until the key changes, to save the next operation a `load`."""
+        """Caches a register until the key changes, to save the next operation a read."""
         if len(self.cached_registers) >= DRIVE_REGISTERS_KEPT:
             self.cached_registers.clear()
         self.cached_registers[key] = register
@@ -267,7 +260,7 @@ class Catalog:
     def raise_floor(self, floor: bytes) -> None:
         if floor > self.floor:
             self.floor = floor
-            self.put(row_format.ROW_FLOOR, row_format.append_checksum(row_format.ROW_FLOOR, floor))
+            self.put_checksummed(row_format.ROW_FLOOR, floor)
             self.mark(row_format.ROW_FLOOR)
 
     def store(self, key: bytes, register: Register) -> None:

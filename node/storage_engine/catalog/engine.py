@@ -1,7 +1,7 @@
 """A thin wrapper around RocksDB: the only importer of rocksdict, whose errors it converts to DriveError.
 
 rocksdict holds the GIL in everything except `flush_wal`. For that reason each drive has its own process, and writes
-are unsynced and flushed later by a thread (node.storage_engine.catalog.syncer).
+are unsynced and flushed later by a thread (node.storage_engine.catalog.wal_flusher).
 """
 
 from __future__ import annotations

@@ -90,9 +90,7 @@ class KeyOps:
         catalog = self._catalog
         if op.view > catalog.view:
             catalog.view = op.view
-            catalog.put(
-                row_format.ROW_VIEW, row_format.encode_generation(row_format.ROW_VIEW, op.view)
-            )
+            catalog.put_number(row_format.ROW_VIEW, op.view)
             catalog.mark(row_format.ROW_VIEW)
         found = ((name.decode(), number) for name, number in catalog.generations.items())
         return drive_ops.FenceState(catalog.floor, tuple(found)), catalog.anything_unsynced()
@@ -164,9 +162,8 @@ class KeyOps:
         if not accepted:
             highest = reg.reported_epoch(register, catalog.floor)
             recalls_ms = 0 if _never_had(register, epoch) else self._superseded.recalls_ms
-            return drive_ops.CommitVote(False, highest, recalls_ms=recalls_ms), self._waits(
-                key, register
-            )
+            vote = drive_ops.CommitVote(False, highest, recalls_ms=recalls_ms)
+            return vote, self._waits(key, register)
         if record.inline:
             # A delete in a versioned bucket preserves the previous version. That write may use the reserve, like
             # records without data; otherwise users could not free space on a full drive.
@@ -345,7 +342,7 @@ class KeyOps:
         row = row_format.BUCKET + bucket
         if op.generation > catalog.generations.get(bucket, -1):
             catalog.generations[bucket] = op.generation
-            catalog.put(row, row_format.encode_generation(row, op.generation))
+            catalog.put_number(row, op.generation)
             catalog.mark(row)
         return drive_ops.Done(), catalog.unsynced(row)
 

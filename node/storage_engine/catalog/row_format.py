@@ -43,9 +43,7 @@ ROW_REBUILDING = META + b"filling"  # present until a replacement drive is rebui
 ROW_VIEW = META + b"view"  # the newest adopted view of the set
 ROW_DRIVE = META + b"drive"
 ROW_SCRUB = META + b"scrub"
-ROW_COUNTED = (
-    META + b"counted"
-)  # time of the last recount; absent if the usage counters are unknown
+ROW_COUNTED = META + b"counted"  # time of the last recount; absent if the counters are unknown
 ROW_ROLLED_BACK = META + b"forgot"  # synced writes were lost; the drive must not vote
 
 SHARD_NONE = b""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterator
 from itertools import islice
 
 from node.limits import SCAN_PAGE_BYTES
@@ -110,7 +109,7 @@ class ScanOps:
         found: list[drive_ops.RawEntry] = []
         named = 0
         more = False
-        for row, value in self._all_keys(op):
+        for row, value in catalog.scan_rows(row_format.REGISTER, op.after):
             if len(found) >= limit or named > _MAX_PAGE_DATA:
                 more = True
                 break
@@ -120,21 +119,15 @@ class ScanOps:
                 named += len(entry.data)
         return drive_ops.RawPage(tuple(found), catalog.floor, more), catalog.anything_unsynced()
 
-    def _all_keys(self, op: drive_ops.ListEntries) -> Iterator[tuple[bytes, bytes]]:
-        start = row_format.REGISTER + (op.after + b"\0" if op.after else b"")
-        return self._catalog.engine.scan(start, row_format.prefix_upper_bound(row_format.REGISTER))
-
     def _raw_digest(self, op: drive_ops.ListEntries) -> bytes:
         """Returns the digest of a ListEntries page, at a fraction of the cost of building it."""
         limit = min(max(op.limit, 0), MAX_PAGE)
         names: list[bytes] = []
-        for row, value in self._all_keys(op):
+        for row, value in self._catalog.scan_rows(row_format.REGISTER, op.after):
             if len(names) >= limit:
                 return drive_ops.page_digest(names, more=True)
             try:
-                row_format.verified_payload(
-                    row, value
-                )  # a corrupt row must not match the intact one
+                row_format.verified_payload(row, value)  # a corrupt row must not match
                 if row_format.lacks_inline_shard(row, value):
                     names.append(row[1:])
                 elif epoch := row_format.newest_epoch(row, value):
@@ -171,12 +164,10 @@ class ScanOps:
         catalog = self._catalog
         catalog.write_pending_batch()
         limit = min(max(op.limit, 1), MAX_PAGE)
-        start = row_format.TOMBSTONE + (op.after + b"\0" if op.after else b"")
+        rows = catalog.scan_rows(row_format.TOMBSTONE, op.after)
         found: list[tuple[bytes, bytes, float]] = []
         after = b""
-        for seen, (row, value) in enumerate(
-            catalog.engine.scan(start, row_format.prefix_upper_bound(row_format.TOMBSTONE)), start=1
-        ):
+        for seen, (row, value) in enumerate(rows, start=1):
             key = row[1:]
             since_s = self._since(row, value)
             if since_s <= op.before_s:
@@ -186,8 +177,7 @@ class ScanOps:
             if len(found) >= limit or seen >= _MAX_TOMBSTONES_SEEN:
                 after = key
                 break
-        page = drive_ops.TombstonePage(tuple(found), after, catalog.tombstones)
-        return page, False
+        return drive_ops.TombstonePage(tuple(found), after, catalog.tombstones), False
 
     def _old_tombstone(self, key: bytes) -> bytes | None:
         """Returns the epoch of a committed tombstone that is the key's only entry. Drops a stale hint."""
@@ -214,13 +204,10 @@ class ScanOps:
         catalog = self._catalog
         catalog.write_pending_batch()
         limit = min(max(op.limit, 1), MAX_PAGE)
-        start = row_format.QUEUE + (op.after + b"\0" if op.after else b"")
         queued: dict[bytes, row_format.QueueRow] = {}
         writes: list[bytes] = []
         if op.repairs and catalog.queue_depth:
-            for row, value in catalog.engine.scan(
-                start, row_format.prefix_upper_bound(row_format.QUEUE)
-            ):
+            for row, value in catalog.scan_rows(row_format.QUEUE, op.after):
                 if (entry := catalog.queue_entry(row, value)) is not None:
                     queued[row[1:]] = entry
                 if len(queued) > limit:

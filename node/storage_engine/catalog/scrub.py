@@ -35,12 +35,9 @@ class ScrubOps:
         catalog.write_pending_batch()
         faults: list[tuple[bytes, bytes, str]] = []
         files: list[tuple[bytes, bytes, bytes, int]] = []
-        start = row_format.REGISTER + (op.after + b"\0" if op.after else b"")
         keys = size_bytes = 0
         after = b""
-        for row, value in catalog.engine.scan(
-            start, row_format.prefix_upper_bound(row_format.REGISTER)
-        ):
+        for row, value in catalog.scan_rows(row_format.REGISTER, op.after):
             key = row[1:]
             keys += 1
             size_bytes += len(value)

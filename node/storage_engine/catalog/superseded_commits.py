@@ -14,7 +14,7 @@ from node.limits import DRIVE_RECALL_S, DRIVE_SUPERSEDED_KEPT
 
 
 class SupersededEpochs:
-    """Epochs that were accepted and have since been dropped."""
+    """The epochs of writes that this drive accepted and then dropped for a newer version."""
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic

@@ -1,11 +1,11 @@
-"""Group commit: one flush of the catalog's write-ahead log covers all writes since the previous flush.
+"""Syncs the RocksDB write-ahead log (WAL) to disk, with one sync for all waiting writes (group commit).
 
-The serving thread writes a batch without a sync and hands over the replies that need durability. The syncer takes
+The serving thread writes a batch without a sync and hands over the replies that need durability. The flusher takes
 all waiting replies, notes the latest batch, flushes, and then sends them. Replies that arrive during a flush wait
 for the next. Changes that no reply waits for are flushed within DRIVE_LAZY_SYNC_S.
 
 On a device with a protected cache the handover costs more than the flush, so the serving thread flushes inline.
-When flushes average more than DRIVE_INLINE_SYNC_MAX_S, they move back to the syncer so that reads are not blocked.
+When flushes average more than DRIVE_INLINE_SYNC_MAX_S, they move back to the flusher so that reads are not blocked.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _WEIGHT = 1 / 8  # weight of one flush in the moving average
 
 
 class Syncer:
-    """Owns the flushing thread of one open catalog."""
+    """Syncs a drive's write-ahead log in a background thread and then sends the replies that waited for it."""
 
     def __init__(
         self,

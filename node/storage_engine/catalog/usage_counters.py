@@ -53,7 +53,7 @@ class Catalog(Protocol):
 
 
 class UsageCounters:
-    """The usage counters of one catalog."""
+    """The object and byte counts of each bucket on one drive."""
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog

@@ -37,7 +37,7 @@ _watermarks = msgspec.msgpack.Decoder(tuple[Watermark, ...])
 
 
 class WatermarkStore:
-    """The incarnations of one open drive and the watermarks that it stores. Used by the serving thread only."""
+    """Checks this drive's watermark and stores those of other drives. Used by the serving thread only."""
 
     def __init__(
         self, catalog: Catalog, drive_id: bytes, ack_record: AckRecord, found: int
@@ -47,12 +47,7 @@ class WatermarkStore:
         self._drive_id = drive_id
         self._ack_record = ack_record
         self._known = Watermarks(self._stored())
-        row = catalog.get(ROW_INCARNATIONS)
-        before = (
-            ()
-            if row is None
-            else _incarnations.decode(row_format.verified_payload(ROW_INCARNATIONS, row))
-        )
+        before = _decode_incarnations(catalog.get(ROW_INCARNATIONS))
         # A restarted drive process continues the incarnation.
         if ack_record.rollback_checked and before:
             self.incarnation = before[-1][0]
@@ -63,15 +58,9 @@ class WatermarkStore:
         ended += [(name, found) for name, _ in before[-1:]]
         kept = [*ended, (self.incarnation, found)][-DRIVE_INCARNATIONS_KEPT:]
         self._ends = dict(kept[:-1])
-        catalog.put(
-            ROW_INCARNATIONS, row_format.append_checksum(ROW_INCARNATIONS, _encoder.encode(kept))
-        )
+        catalog.put_checksummed(ROW_INCARNATIONS, _encoder.encode(kept))
         catalog.write_pending_batch()
         catalog.engine.flush()
-
-    @property
-    def rollback_checked(self) -> bool:
-        return self._ack_record.rollback_checked
 
     def _stored(self) -> tuple[Watermark, ...]:
         row = self._catalog.get(ROW_WATERMARKS)
@@ -88,18 +77,15 @@ class WatermarkStore:
         for mark in op.watermarks:
             if mark.drive == self._drive_id:
                 self._check_own_watermark(mark)
-        news = self._known.learn_all(others)
-        if news:
-            encoded = _encoder.encode(tuple(self._known))
-            self._catalog.put(ROW_WATERMARKS, row_format.append_checksum(ROW_WATERMARKS, encoded))
+        if self._known.learn_all(others):
+            self._catalog.put_checksummed(ROW_WATERMARKS, _encoder.encode(tuple(self._known)))
         if op.pass_rollback_check:
             self._ack_record.pass_rollback_check()
         mine = Watermark(self._drive_id, self.incarnation, self._ack_record.acknowledged)
         known = tuple(self._known) if op.include_others else ()
-        return drive_ops.RollbackStatus(self.rollback_checked, mine, known), False
+        return drive_ops.RollbackStatus(self._ack_record.rollback_checked, mine, known), False
 
     def _check_own_watermark(self, mark: Watermark) -> None:
-        engine = self._catalog.engine
         if mark.incarnation == self.incarnation:
             return
         knew = self._ends.get(mark.incarnation)
@@ -107,33 +93,32 @@ class WatermarkStore:
             return  # older than every listed incarnation
         if knew is not None and mark.number <= knew:
             return
-        engine.write(
-            {
-                row_format.ROW_ROLLED_BACK: row_format.append_checksum(
-                    row_format.ROW_ROLLED_BACK, b""
-                )
-            },
-            {},
-        )
-        engine.flush()
+        mark_rolled_back(self._catalog.engine)
         lost = "all writes since its last start" if knew is None else f"{mark.number - knew} writes"
         raise rolled_back_error(lost, condemns=True)
 
 
+def _decode_incarnations(value: bytes | None) -> tuple[tuple[int, int], ...]:
+    if value is None:
+        return ()
+    return _incarnations.decode(row_format.verified_payload(ROW_INCARNATIONS, value))
+
+
+def mark_rolled_back(engine: Engine) -> None:
+    """Sets the rollback flag durably."""
+    row = row_format.ROW_ROLLED_BACK
+    engine.write({row: row_format.append_checksum(row, b"")}, {})
+    engine.flush()
+
+
 def accept_rollback(engine: Engine, marks: Iterable[Watermark]) -> None:
     """Accepts the data loss by raising the recorded ends to `marks` and clearing the rollback flag."""
-    row = engine.get(ROW_INCARNATIONS)
-    openings = (
-        ()
-        if row is None
-        else _incarnations.decode(row_format.verified_payload(ROW_INCARNATIONS, row))
-    )
-    ends = dict(openings[:-1]) | {name: engine.sequence() for name, _ in openings[-1:]}
+    before = _decode_incarnations(engine.get(ROW_INCARNATIONS))
+    ends = dict(before[:-1]) | {name: engine.sequence() for name, _ in before[-1:]}
     for mark in marks:
         ends[mark.incarnation] = max(mark.number, ends.get(mark.incarnation, 0))
-    kept = [*ends.items(), (_NO_INCARNATION, 0)][
-        -DRIVE_INCARNATIONS_KEPT:
-    ]  # the last entry is the open incarnation
+    # The last entry is the open incarnation.
+    kept = [*ends.items(), (_NO_INCARNATION, 0)][-DRIVE_INCARNATIONS_KEPT:]
     engine.write(
         {
             row_format.ROW_ROLLED_BACK: None,

@@ -167,7 +167,7 @@ class ShardFiles:
         return cached and gathered >= limits.DRIVE_WRITE_BEHIND_BYTES
 
     def sync(self, op: drive_ops.StageSync, whole: Callable[[], None], finish: Finish) -> None:
-        """Syncs a file, and calls `whole` on the file thread once it and its directory are durable."""
+        """Syncs a file, and calls `on_durable` on the file thread once it and its directory are durable."""
         self._on_stage(op.data_id, lambda stage: self._sync(stage, op.size, whole), finish)
 
     def drop(self, data_id: bytes, finish: Finish) -> bool:
@@ -195,21 +195,17 @@ class ShardFiles:
 
     # ---- reading ---------------------------------------------------------------------------------
     def read(self, op: drive_ops.ShardRead, finish: Finish) -> None:
-        self._job(lambda: self._read(op), finish, self._reads.is_quick)
+        self.submit(lambda: self._read(op), finish, self._reads.is_quick)
 
     def check(self, op: drive_ops.ShardCheck, finish: Finish) -> None:
-        self._job(lambda: self._check(op), finish)
+        self.submit(lambda: self._check(op), finish)
 
     def salvage(self, op: drive_ops.ShardCheck, whole: Callable[[], None], finish: Finish) -> None:
         """Restores a file from the retired directory if all its blocks are intact."""
-        self._job(lambda: self._salvage(op, whole), finish)
-
-    def run(self, work: Callable[[], drive_ops.Reply], finish: Finish) -> None:
-        """Runs other file work on the thread pool."""
-        self._job(work, finish)
+        self.submit(lambda: self._salvage(op, whole), finish)
 
     def scan(self, op: drive_ops.ShardScan, finish: Finish) -> None:
-        self._job(lambda: self._scan(op), finish)
+        self.submit(lambda: self._scan(op), finish)
 
     def unlink(self, data_id: bytes) -> None:
         """Queues the removal of a file whose last reference is durably gone. A sweep catches failures."""
@@ -240,9 +236,11 @@ class ShardFiles:
         else:
             self._jobs.put(job)
 
-    def _job(
+    def submit(
         self, work: Callable[[], drive_ops.Reply], finish: Finish, is_quick: bool = False
     ) -> None:
+        """Runs file work on the thread pool or, if it `is_quick`, possibly inline."""
+
         def run() -> None:
             try:
                 result: drive_ops.Reply | DriveError = work()
@@ -488,7 +486,7 @@ class ShardFiles:
         return arena[offset : offset + length]
 
     def _leave(self, data_id: bytes) -> None:
-        self._remove(self.path_of(data_id))
+        self.remove(data_id)
         self._leaving.discard(data_id)
 
     def _remove(self, path: str) -> None:

@@ -7,12 +7,12 @@ timeout. Durability depends only on that sync.
 from __future__ import annotations
 
 import ctypes
-from typing import Any
+from collections.abc import Callable
 
 _WRITE = 2  # SYNC_FILE_RANGE_WRITE: start writeback without waiting
 
 
-def _find() -> Any:
+def _find() -> Callable[[int, int, int, int], int] | None:
     try:
         call = ctypes.CDLL(None, use_errno=True).sync_file_range
     except (OSError, AttributeError):
