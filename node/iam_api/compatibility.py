@@ -15,8 +15,12 @@ An IAM action requires the permission `iam:` followed by its name. Creating a re
 tagging permission, such as `iam:TagUser`. Changing a name or path requires the permission on both the old and the new
 ARN. Required parameters are in bold.
 
-Other AWS actions, including those for SAML, login profiles and server certificates, return `InvalidAction`. The
-parameters in the last column return 501 `NotImplemented`.
+An action that is not in the tables, such as `CreateSAMLProvider` or `UploadServerCertificate`, returns `InvalidAction`.
+A request with a parameter from the last column returns 501 `NotImplemented`.
+
+Users have no console passwords, which AWS calls login profiles: they sign in to the console with an access key.
+`GetLoginProfile` and `DeleteLoginProfile` are listed because tools call them before they delete a user. Both return
+`NoSuchEntity`, as AWS does for a user without a password.
 
 Only users can have MFA devices, and only virtual ones. Enter `Base32StringSeed` in an authenticator app; Holdfast does
 not generate a QR code. Each code can be used once.
