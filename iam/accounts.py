@@ -11,7 +11,15 @@ from collections.abc import Callable
 
 import msgspec
 
-from .directory import MAX_ACCESS_KEYS, changed, check_key
+from .directory import (
+    MAX_ACCESS_KEYS,
+    USER_NAME,
+    changed,
+    check_key,
+    check_limit,
+    check_name,
+    replaced,
+)
 from .errors import (
     AccessKeyExists,
     AccountExists,
@@ -30,7 +38,6 @@ MAX_ACCOUNTS = 1_000
 MAX_PROVIDERS = 100
 MAX_CLIENTS = 100
 
-_NAME = re.compile(r"[A-Za-z0-9_+=,.@\-]{1,64}")
 _URL = re.compile(r"https?://[A-Za-z0-9.\-]+(:[0-9]{1,5})?(/[A-Za-z0-9._~\-]+)*")
 
 
@@ -42,13 +49,11 @@ def account_id(name: str) -> str:
 
 def add_account(directory: Directory, name: str, key: AccessKey, *, now_s: float) -> Directory:
     """Adds an account with one access key and no identities."""
-    if not _NAME.fullmatch(name):
-        raise InvalidName("account", name, f"{name!r} is not a valid account name")
+    check_name(USER_NAME, "account", name)
     identifier = account_id(name)
     if name in directory.owner_names or identifier in directory.identities:
         raise AccountExists(name)
-    if len(directory.accounts) >= MAX_ACCOUNTS:
-        raise LimitExceeded("account", name, MAX_ACCOUNTS)
+    check_limit("account", name, len(directory.accounts), MAX_ACCOUNTS)
     check_key(key)
     if key.id in directory.taken_keys:
         raise AccessKeyExists(key.id)
@@ -64,7 +69,9 @@ def add_account(directory: Directory, name: str, key: AccessKey, *, now_s: float
 
 def remove_account(directory: Directory, name: str) -> Directory:
     """Removes an account and its keys. Its buckets and objects remain, for a later account of the same name."""
-    account = _account(directory, name)
+    account = directory.account_index.get(name)
+    if account is None:
+        raise NoSuchAccount(name)
     inside = account.identities
     if inside.users or inside.groups or inside.roles or inside.policies:
         raise AccountInUse(name)
@@ -77,9 +84,7 @@ def change_keys(
     change: Callable[[tuple[AccessKey, ...]], tuple[AccessKey, ...]],
 ) -> Directory:
     """Changes an account's own access keys. One must stay active so that the account is not locked out."""
-    found = next((each for each in directory.accounts if each.id == account), None)
-    if found is None:
-        raise NoSuchAccount(account)
+    found = _get_account_by_id(directory, account)
     keys = change(found.access_keys)
     if not any(key.status is KeyStatus.ACTIVE for key in keys):
         raise LastAccessKey(found.name)
@@ -89,10 +94,7 @@ def change_keys(
         if added in directory.taken_keys:
             raise AccessKeyExists(added)
     new = msgspec.structs.replace(found, access_keys=keys)
-    return changed(
-        directory,
-        accounts=tuple(new if each.id == account else each for each in directory.accounts),
-    )
+    return changed(directory, accounts=replaced(directory.accounts, new))
 
 
 def within(
@@ -110,9 +112,7 @@ def _within(
 ) -> Directory:
     if account == directory.account:
         return modify(directory)
-    found = next((each for each in directory.accounts if each.id == account), None)
-    if found is None:
-        raise NoSuchAccount(account)
+    found = _get_account_by_id(directory, account)
     inside = modify(found.identities)
     if inside is found.identities:
         return directory
@@ -120,10 +120,7 @@ def _within(
         if key in directory.taken_keys:
             raise AccessKeyExists(key)
     new = msgspec.structs.replace(found, identities=inside)
-    return changed(
-        directory,
-        accounts=tuple(new if each.id == account else each for each in directory.accounts),
-    )
+    return changed(directory, accounts=replaced(directory.accounts, new))
 
 
 def set_alias(directory: Directory, account: str, alias: str) -> Directory:
@@ -133,11 +130,11 @@ def set_alias(directory: Directory, account: str, alias: str) -> Directory:
     return within(directory, account, lambda inside: changed(inside, alias=alias))
 
 
-def _account(directory: Directory, name: str) -> Account:
-    account = directory.account_index.get(name)
-    if account is None:
-        raise NoSuchAccount(name)
-    return account
+def _get_account_by_id(directory: Directory, identifier: str) -> Account:
+    for account in directory.accounts:
+        if account.id == identifier:
+            return account
+    raise NoSuchAccount(identifier)
 
 
 def add_provider(directory: Directory, provider: Provider) -> Directory:
@@ -147,8 +144,7 @@ def add_provider(directory: Directory, provider: Provider) -> Directory:
         raise InvalidName("provider", provider.url, f"{provider.url!r} is not a valid issuer URL")
     if provider.name in directory.provider_index:
         raise ProviderExists(provider.name)
-    if len(directory.providers) >= MAX_PROVIDERS:
-        raise LimitExceeded("provider", provider.name, MAX_PROVIDERS)
+    check_limit("provider", provider.name, len(directory.providers), MAX_PROVIDERS)
     _check_clients(provider)
     return changed(directory, providers=(*directory.providers, provider))
 
@@ -157,12 +153,7 @@ def change_provider(directory: Directory, provider: Provider) -> Directory:
     """Replaces the client IDs and thumbprints of an existing provider."""
     find_provider(directory, provider.name)
     _check_clients(provider)
-    return changed(
-        directory,
-        providers=tuple(
-            provider if each.name == provider.name else each for each in directory.providers
-        ),
-    )
+    return changed(directory, providers=replaced(directory.providers, provider))
 
 
 def remove_provider(directory: Directory, name: str) -> Directory:

@@ -16,7 +16,7 @@ from fnmatch import fnmatchcase
 from .document import Document, parse
 from .errors import MalformedPolicy
 from .minio.actions import S3_ACTIONS, is_administrative
-from .model import Directory, Holder
+from .model import Directory
 
 _ACTIONS = {
     "s3": """
@@ -155,8 +155,7 @@ def _documents(directory: Directory) -> Iterator[tuple[str, str]]:
     """Yields the name and text of the managed and inline policies of all accounts."""
     for policy in directory.policies:
         yield policy.name, policy.document
-    holders: tuple[Holder, ...] = (*directory.users, *directory.groups, *directory.roles)
-    for holder in holders:
+    for holder in directory.holders:
         for inline in holder.inline:
             yield f"{holder.name}/{inline.name}", inline.document
     for account in directory.accounts:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
-from .patterns import Wild, glob, parse_tokens
+from .patterns import glob, parse_wildcards
 
 # The AWS equivalents of admin API actions. The others concern the cluster and have no AWS name.
 STANDS_FOR: Mapping[str, tuple[str, ...]] = {
@@ -71,6 +71,4 @@ def with_other_names(operator: str, key: str, values: Sequence[str]) -> Sequence
 def _matches_policy(value: str, arns: tuple[str, str], wild: bool) -> bool:
     if not wild:
         return value in arns
-    tokens = parse_tokens(value, wildcards=True, variables=False)
-    matches = glob([token for token in tokens if isinstance(token, str | Wild)])
-    return any(matches(arn) for arn in arns)
+    return any(map(glob(parse_wildcards(value)), arns))

@@ -204,7 +204,7 @@ class ChunkedDecoder:
             self._check_chunk()
             self._state = _State.HEADER
         else:
-            self._end()
+            self._state = _State.DONE
 
     def _on_header(self, line: bytes) -> None:
         match = (_SIGNED_HEADER if self._signed else _PLAIN_HEADER).fullmatch(line)
@@ -229,7 +229,7 @@ class ChunkedDecoder:
     def _on_trailer(self, line: bytes) -> None:
         if not line:
             self._check_trailers()
-            self._end()
+            self._state = _State.DONE
             return
         self._trailer_bytes += len(line)
         if self._trailer_bytes > MAX_TRAILER_BYTES:
@@ -288,6 +288,3 @@ class ChunkedDecoder:
                 "The signature of a chunk does not match the one we calculated.",
                 {"SignatureProvided": given},
             )
-
-    def _end(self) -> None:
-        self._state = _State.DONE

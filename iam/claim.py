@@ -1,4 +1,4 @@
-"""Types for a request's authentication fields, as ``claim_parser`` reads them before they are verified.
+"""Types for the authentication fields of a request (access key, scope, signature) before they are verified.
 
 Source: "Authenticating Requests (AWS Signature Version 4)" in the Amazon S3 API reference.
 """
@@ -27,7 +27,7 @@ class AuthKind(StrEnum):
 
 
 class PayloadKind(StrEnum):
-    """How the body is bound to the signature; the streaming values are those on the wire."""
+    """How the signature covers the request body. The streaming values are those of x-amz-content-sha256."""
 
     UNSIGNED = UNSIGNED_PAYLOAD
     SIGNED = "SIGNED"
@@ -104,6 +104,16 @@ class Authentication(msgspec.Struct, frozen=True, kw_only=True):
             f"Authentication({self.kind.value}, access_key={self.access_key!r}, "
             f"scope={self.scope!r}, payload={self.payload.value})"
         )
+
+
+def signature_mismatch(auth: Authentication, text: str, **details: str) -> AuthError:
+    """Returns the error for a wrong signature. ``text`` is the string to sign."""
+    return AuthError(
+        "SignatureDoesNotMatch",
+        "The request signature we calculated does not match the signature you provided. "
+        "Check your key and signing method.",
+        {"AWSAccessKeyId": auth.access_key, "StringToSign": text, **details},
+    )
 
 
 def content_sha256_mismatch(claimed: str, computed: str) -> AuthError:

@@ -116,17 +116,9 @@ def _parse_header(
     authorization: bytes, content_sha256: bytes, amz_date: bytes, date: bytes, token: bytes
 ) -> Authentication:
     fields = _authorization_fields(_text(authorization))
-    access_key, scope_date, region, service, terminator = split_credential(
-        fields["Credential"], malformed
-    )
-    if terminator != TERMINATOR:
-        raise malformed(f'incorrect terminal "{terminator}". This endpoint uses "{TERMINATOR}".')
+    access_key, scope_date, region, service = _parse_credential(fields["Credential"], malformed)
     when = _iso_basic(_text(amz_date)) if amz_date else _header_date(_text(date))
-    if when[:8] != scope_date:
-        raise malformed(
-            f'Invalid credential date "{scope_date}". This date is not the same as X-Amz-Date: '
-            f'"{when[:8]}".'
-        )
+    _check_scope_date(scope_date, when, malformed)
     if content_sha256:
         payload, digest = _payload(_text(content_sha256))
     elif service == "s3":
@@ -202,6 +194,20 @@ def split_credential(value: str, error: _ErrorMaker) -> list[str]:
             None,
         )
     return found
+
+
+def _parse_credential(value: str, error: _ErrorMaker) -> list[str]:
+    """Returns the access key, date, region and service."""
+    *fields, terminator = split_credential(value, error)
+    if terminator != TERMINATOR:
+        raise error(f'incorrect terminal "{terminator}". This endpoint uses "{TERMINATOR}".', None)
+    return fields
+
+
+def _check_scope_date(date: str, when: str, error: _ErrorMaker) -> None:
+    if when[:8] != date:
+        problem = f'This date is not the same as X-Amz-Date: "{when[:8]}".'
+        raise error(f'Invalid credential date "{date}". {problem}', None)
 
 
 def _signed_headers(value: str, error: _ErrorMaker) -> tuple[str, ...]:
@@ -294,22 +300,13 @@ def _parse_query(query: dict[str, str], header_sha256: str) -> Authentication:
     def bad_credential(message: str, details: Mapping[str, str] | None) -> AuthError:
         return bad_query(f"Error parsing the X-Amz-Credential parameter; {message}", details)
 
-    access_key, scope_date, region, service, terminator = split_credential(
+    access_key, scope_date, region, service = _parse_credential(
         query["X-Amz-Credential"], bad_credential
     )
-    if terminator != TERMINATOR:
-        raise bad_credential(
-            f'incorrect terminal "{terminator}". This endpoint uses "{TERMINATOR}".', None
-        )
     when = query["X-Amz-Date"]
     if not _ISO_BASIC.fullmatch(when):
         raise bad_query("X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\"")
-    if when[:8] != scope_date:
-        raise bad_credential(
-            f'Invalid credential date "{scope_date}". This date is not the same as X-Amz-Date: '
-            f'"{when[:8]}".',
-            None,
-        )
+    _check_scope_date(scope_date, when, bad_credential)
     stated = query.get("X-Amz-Content-Sha256") or query.get("X-Amz-Content-SHA256")
     payload, digest = _payload(stated or header_sha256 or UNSIGNED_PAYLOAD)
     return Authentication(

@@ -21,9 +21,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from datetime import UTC, datetime
 from typing import NamedTuple
 
+from .canonical import iso_date
 from .document import Document
 from .evaluate import CompiledPolicy, Decision, Request, by_permissions, evaluate, load
 from .ids import load_trust
@@ -290,8 +290,7 @@ def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPo
         **_BY_NO_SERVICE,
     }
     if principal.session is not None:
-        issued = datetime.fromtimestamp(principal.session.issued_s, UTC)
-        keys["aws:TokenIssueTime"] = issued.strftime("%Y-%m-%dT%H:%M:%SZ")
+        keys["aws:TokenIssueTime"] = iso_date(principal.session.issued_s)
     if kind is PrincipalKind.USER:
         user = identities.user_index.get(principal.name)
         if user is None or not user.enabled:

@@ -7,7 +7,7 @@ Policy operations are in ``policies`` and MFA devices in ``mfa``.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import TypeVar
 
 import msgspec
@@ -29,12 +29,15 @@ from .errors import (
 )
 from .model import (
     AccessKey,
+    Account,
     Directory,
     Group,
     Holder,
     KeyStatus,
+    MasterKey,
     MfaDevice,
     Policy,
+    Provider,
     Role,
     Tags,
     User,
@@ -55,7 +58,7 @@ _SECRET = re.compile(r"[!-~]{8,128}")
 
 _PATH = re.compile(r"/|/[!-~]{1,510}/")
 
-_T = TypeVar("_T", User, Group, Role, Policy, MfaDevice)
+_T = TypeVar("_T", bound=User | Group | Role | Policy | MfaDevice | MasterKey | Account | Provider)
 
 
 # ---- users and access keys ----------------------------------------------------------------------
@@ -76,18 +79,13 @@ def add_user(
     if _is_taken(name, directory.owner_names):
         raise UserExists(name)
     check_limit("user", name, len(directory.users), MAX_USERS)
-    return changed(
-        directory,
-        users=(
-            *directory.users,
-            User(name=name, created_s=now_s, path=path, tags=tags, boundary=boundary),
-        ),
-    )
+    user = User(name=name, created_s=now_s, path=path, tags=tags, boundary=boundary)
+    return changed(directory, users=(*directory.users, user))
 
 
 def remove_user(directory: Directory, name: str) -> Directory:
     """Removes a user with their access keys, MFA devices, policy attachments and group memberships."""
-    _user(directory, name)
+    get_user(directory, name)
     groups = tuple(
         msgspec.structs.replace(group, members=without(group.members, name))
         if name in group.members
@@ -104,12 +102,12 @@ def remove_user(directory: Directory, name: str) -> Directory:
 
 def move_user(directory: Directory, name: str, path: str) -> Directory:
     check_path(path)
-    return _with_user(directory, name, lambda u: msgspec.structs.replace(u, path=path))
+    return _update_user(directory, name, path=path)
 
 
 def rename_user(directory: Directory, name: str, new: str) -> Directory:
     """Renames a user, who keeps everything that they own. Their original name stays reserved."""
-    user = _user(directory, name)
+    user = get_user(directory, name)
     if new == name:
         return directory
     check_name(USER_NAME, "user", new)
@@ -134,44 +132,33 @@ def rename_user(directory: Directory, name: str, new: str) -> Directory:
 
 
 def set_user_enabled(directory: Directory, name: str, enabled: bool) -> Directory:
-    return _with_user(directory, name, lambda u: msgspec.structs.replace(u, enabled=enabled))
+    return _update_user(directory, name, enabled=enabled)
 
 
 def add_access_key(directory: Directory, user_name: str, key: AccessKey) -> Directory:
     check_key(key)
     if key.id in directory.taken_keys:
         raise AccessKeyExists(key.id)
-    count = len(_user(directory, user_name).access_keys)
-    check_limit("access key", user_name, count, MAX_ACCESS_KEYS)
-    return _with_user(
-        directory,
-        user_name,
-        lambda user: msgspec.structs.replace(user, access_keys=(*user.access_keys, key)),
-    )
+    keys = get_user(directory, user_name).access_keys
+    check_limit("access key", user_name, len(keys), MAX_ACCESS_KEYS)
+    return _update_user(directory, user_name, access_keys=(*keys, key))
 
 
 def remove_access_key(directory: Directory, access_key_id: str) -> Directory:
-    return _with_keys(
-        directory, access_key_id, lambda keys: tuple(k for k in keys if k.id != access_key_id)
-    )
+    user, key = _get_key(directory, access_key_id)
+    keys = tuple(each for each in user.access_keys if each is not key)
+    return _update_user(directory, user.name, access_keys=keys)
 
 
 def change_access_key(directory: Directory, key: AccessKey) -> Directory:
     """Replaces the access key that has the same id, for example to change its secret, policy or expiry."""
     check_key(key)
-    return _with_keys(
-        directory, key.id, lambda keys: tuple(key if each.id == key.id else each for each in keys)
-    )
+    return _replace_key(directory, key)
 
 
 def set_access_key_status(directory: Directory, access_key_id: str, status: KeyStatus) -> Directory:
-    return _with_keys(
-        directory,
-        access_key_id,
-        lambda keys: tuple(
-            msgspec.structs.replace(k, status=status) if k.id == access_key_id else k for k in keys
-        ),
-    )
+    _, key = _get_key(directory, access_key_id)
+    return _replace_key(directory, msgspec.structs.replace(key, status=status))
 
 
 def set_tags(directory: Directory, holder: User | Role | Policy, tags: Tags) -> Directory:
@@ -198,9 +185,9 @@ def add_role(directory: Directory, role: Role) -> Directory:
 
 def change_role(directory: Directory, role: Role) -> Directory:
     """Replaces the role of the same name, to change its trust policy, description or maximum session duration."""
-    old = holder_of(directory, role=role.name)
+    old = get_role(directory, role.name)
     check_path(role.path)
-    if not isinstance(old, Role) or role.trust != old.trust:
+    if role.trust != old.trust:
         parse_new(role.trust, PolicyKind.TRUST)
         role = msgspec.structs.replace(role, principals=None)
     return changed(directory, roles=replaced(directory.roles, role))
@@ -208,7 +195,7 @@ def change_role(directory: Directory, role: Role) -> Directory:
 
 def remove_role(directory: Directory, name: str) -> Directory:
     """Removes a role, which also invalidates its sessions."""
-    holder_of(directory, role=name)
+    get_role(directory, name)
     return changed(directory, roles=tuple(role for role in directory.roles if role.name != name))
 
 
@@ -227,7 +214,7 @@ def add_group(directory: Directory, name: str, *, now_s: float, path: str = "/")
 
 def change_group(directory: Directory, name: str, *, new: str, path: str) -> Directory:
     """Renames or moves a group, keeping its members and policies."""
-    group = _group(directory, name)
+    group = get_group(directory, name)
     check_name(OTHER_NAME, "group", new)
     check_path(path)
     if _is_taken(new, directory.group_index.keys() - {name}):
@@ -239,15 +226,15 @@ def change_group(directory: Directory, name: str, *, new: str, path: str) -> Dir
 
 
 def remove_group(directory: Directory, name: str) -> Directory:
-    group = _group(directory, name)
+    group = get_group(directory, name)
     if group.members:
         raise GroupInUse(name, group.members)
     return changed(directory, groups=tuple(g for g in directory.groups if g.name != name))
 
 
 def add_member(directory: Directory, group_name: str, user_name: str) -> Directory:
-    _user(directory, user_name)
-    group = _group(directory, group_name)
+    get_user(directory, user_name)
+    group = get_group(directory, group_name)
     if user_name in group.members:
         return directory
     check_limit("member", group_name, len(group.members), MAX_MEMBERS)
@@ -257,7 +244,7 @@ def add_member(directory: Directory, group_name: str, user_name: str) -> Directo
 
 
 def remove_member(directory: Directory, group_name: str, user_name: str) -> Directory:
-    group = _group(directory, group_name)
+    group = get_group(directory, group_name)
     if user_name not in group.members:
         raise NotAMember(user_name, group_name)
     return with_holder(
@@ -305,32 +292,35 @@ def check_limit(kind: str, name: str, count: int, limit: int) -> None:
         raise LimitExceeded(kind, name, limit)
 
 
-def _user(directory: Directory, name: str) -> User:
+def get_user(directory: Directory, name: str) -> User:
     user = directory.user_index.get(name)
     if user is None:
         raise NoSuchUser(name)
     return user
 
 
-def _group(directory: Directory, name: str) -> Group:
+def get_group(directory: Directory, name: str) -> Group:
     group = directory.group_index.get(name)
     if group is None:
         raise NoSuchGroup(name)
     return group
 
 
+def get_role(directory: Directory, name: str) -> Role:
+    role = directory.role_index.get(name)
+    if role is None:
+        raise NoSuchRole(name)
+    return role
+
+
 def holder_of(directory: Directory, *, user: str = "", group: str = "", role: str = "") -> Holder:
-    """Returns the named user, group or role."""
     if bool(user) + bool(group) + bool(role) != 1:
         raise ValueError("specify exactly one of user, group and role")
     if user:
-        return _user(directory, user)
+        return get_user(directory, user)
     if group:
-        return _group(directory, group)
-    found = directory.role_index.get(role)
-    if found is None:
-        raise NoSuchRole(role)
-    return found
+        return get_group(directory, group)
+    return get_role(directory, role)
 
 
 def with_holder(directory: Directory, holder: Holder) -> Directory:
@@ -341,21 +331,21 @@ def with_holder(directory: Directory, holder: Holder) -> Directory:
     return changed(directory, roles=replaced(directory.roles, holder))
 
 
-def _with_user(directory: Directory, name: str, change: Callable[[User], User]) -> Directory:
-    return with_holder(directory, change(_user(directory, name)))
+def _update_user(directory: Directory, name: str, **fields: object) -> Directory:
+    return with_holder(directory, msgspec.structs.replace(get_user(directory, name), **fields))
 
 
-def _with_keys(
-    directory: Directory,
-    access_key_id: str,
-    change: Callable[[tuple[AccessKey, ...]], tuple[AccessKey, ...]],
-) -> Directory:
+def _get_key(directory: Directory, access_key_id: str) -> tuple[User, AccessKey]:
     found = directory.key_index.get(access_key_id)
     if found is None:
         raise NoSuchAccessKey(access_key_id)
-    user = found[0]
-    keys = change(user.access_keys)
-    return _with_user(directory, user.name, lambda u: msgspec.structs.replace(u, access_keys=keys))
+    return found
+
+
+def _replace_key(directory: Directory, key: AccessKey) -> Directory:
+    user, old = _get_key(directory, key.id)
+    keys = tuple(key if each is old else each for each in user.access_keys)
+    return _update_user(directory, user.name, access_keys=keys)
 
 
 def replaced(items: tuple[_T, ...], new: _T) -> tuple[_T, ...]:

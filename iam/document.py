@@ -21,7 +21,7 @@ from typing import Any, TypeGuard
 from .condition_keys import is_known_key
 from .conditions import compile_condition
 from .errors import MalformedPolicy
-from .patterns import Pattern, Wild, glob, parse_tokens
+from .patterns import Pattern, glob, parse_tokens, parse_wildcards
 
 MAX_DOCUMENT_BYTES = 20 * 1024
 VERSIONS = ("2012-10-17", "2008-10-17")
@@ -74,9 +74,7 @@ class Statement:
     principals: Principals | None
     actions: tuple[str, ...]
     not_action: bool  # the actions come from NotAction
-    resources: tuple[
-        str, ...
-    ]  # empty in trust policies, and in MinIO's statements about administration
+    resources: tuple[str, ...]  # empty in trust policies and in MinIO's admin statements
     not_resource: bool
     conditions: tuple[Condition, ...]
 
@@ -319,9 +317,8 @@ def _check_bucket(statements: Iterable[Statement], bucket: str, minio: bool) -> 
     for number, statement in enumerate(statements):
         for resource in statement.resources:
             name = resource.removeprefix(_S3_ARN).partition("/")[0]
-            tokens = parse_tokens(name, wildcards=True, variables=False)
-            plain = [token for token in tokens if isinstance(token, str | Wild)]
-            fits = glob(plain)(bucket) or (minio and name == f"{bucket}?")  # MinIO accepts that too
+            # MinIO also accepts the bucket's name followed by "?".
+            fits = glob(parse_wildcards(name))(bucket) or (minio and name == f"{bucket}?")
             if not (resource.startswith(_S3_ARN) and fits):
                 raise MalformedPolicy(
                     f"Policy has invalid resource {resource!r}: it must be {_S3_ARN}{bucket} or below",

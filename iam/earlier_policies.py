@@ -1,6 +1,6 @@
-"""Reproduces the old translation of MinIO policies (before feature level 4), to detect policies that still use it.
+"""Reproduces how older Holdfast versions translated MinIO policies, to find stored policies that need correcting.
 
-They stored AWS policies, which grant different permissions than the originals. This form is no longer written.
+Before feature level 4 they were stored as AWS policies, which grant different permissions than the originals.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Former name of `iam.new_policies`, kept for code that imports it."""
+"""Re-exports `parse_new` from its former location, for backward compatibility."""
 
 from iam.new_policies import parse_new
 

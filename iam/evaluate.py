@@ -19,7 +19,16 @@ from .conditions import CompiledCondition, compile_condition
 from .document import Document, Effect, PolicyKind, Statement, parse
 from .minio.requests import Permission, required
 from .minio.statements import MinioStatement
-from .patterns import Context, ContextValue, Matcher, Pattern, Wild, glob, parse_tokens
+from .patterns import (
+    Context,
+    ContextValue,
+    Matcher,
+    Pattern,
+    Wild,
+    glob,
+    parse_tokens,
+    parse_wildcards,
+)
 from .principals import CompiledPrincipals
 
 COMPILED_KEPT = 4096
@@ -85,11 +94,6 @@ class PatternSet:
         return any(matches(value) for matches in self._globs)
 
 
-def _plain(text: str) -> list[str | Wild]:
-    tokens = parse_tokens(text, wildcards=True, variables=False)
-    return [token for token in tokens if isinstance(token, str | Wild)]
-
-
 class CompiledStatement:
     __slots__ = (
         "_actions",
@@ -107,7 +111,7 @@ class CompiledStatement:
         self._allow = statement.effect is Effect.ALLOW
         principals = statement.principals
         self._principals = None if principals is None else CompiledPrincipals(principals)
-        actions = [_plain(action.lower()) for action in statement.actions]
+        actions = [parse_wildcards(action.lower()) for action in statement.actions]
         actions += [[action] for action in actions_behind(PatternSet(actions).__contains__)]
         self._actions = PatternSet(actions)
         self._not_action = statement.not_action

@@ -41,7 +41,7 @@ GENERAL_DIFFERENCES = (
 
 
 class Translated(NamedTuple):
-    """`text` is a policy that Holdfast accepts; `lost` names the parts of the original that have no effect."""
+    """An imported policy in its stored form (`text`), with the parts of the original that have no effect (`lost`)."""
 
     text: str
     lost: tuple[str, ...]

@@ -52,7 +52,7 @@ _EQUIVALENT = {"consoleAdmin": (ALL_OF_MINIO, ALL_OF_MINIO[::2]), "readwrite": (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ForeignUser:
-    """An exported user, whose access key id is the user name."""
+    """A user exported from another server. The user name is also the access key id."""
 
     secret: str = field(repr=False)
     enabled: bool
@@ -100,7 +100,7 @@ class ImportStep(NamedTuple):
 
 
 class Outdated(NamedTuple):
-    """A policy that is stored as an earlier version translated it. With `owner`, `name` is an access key."""
+    """A stored policy that an older Holdfast version mistranslated. With `owner`, `name` is an access key."""
 
     name: str
     text: str  # the replacement text
@@ -341,9 +341,11 @@ class _Planner:
         off = "" if enabled else ", disabled"
         self._add_step(f"user {name}{off}", "CreateUser", UserName=name)
         if keys:
-            self._add_step(
-                f"access key {name} of {name}", "CreateAccessKey", UserName=name, AccessKeyId=name
-            )
+            self._add_key_step(name, name)
+
+    def _add_key_step(self, key: str, user: str) -> None:
+        description = f"access key {key} of {user}"
+        self._add_step(description, "CreateAccessKey", UserName=user, AccessKeyId=key)
 
     def _attach(self, name: str, policies: tuple[str, ...]) -> None:
         user = self._users[name]
@@ -438,11 +440,7 @@ class _Planner:
             self._taken_keys.add(identifier)
             keys = (*owner.access_keys, key)
             self._users[owner.name] = msgspec.structs.replace(owner, access_keys=keys)
-            description, given = (
-                f"access key {identifier} of {owner.name}",
-                {"AccessKeyId": identifier},
-            )
-            self._add_step(description, "CreateAccessKey", UserName=owner.name, **given)
+            self._add_key_step(identifier, owner.name)
 
     # ---- groups ---------------------------------------------------------------------------------
     def take_groups(self) -> None:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import re
 
-import msgspec
-
-from .errors import InvalidName, LimitExceeded, NoSuchMasterKey
+from .directory import changed, check_limit, replaced
+from .errors import InvalidName, NoSuchMasterKey
 from .model import Directory, MasterKey
 
 MAX_MASTER_KEYS = 1_000
@@ -27,9 +26,9 @@ def create(directory: Directory, name: str, key: bytes) -> Directory:
         )
     if find(directory, name) is not None:
         return directory
-    if len(directory.master_keys) >= MAX_MASTER_KEYS:
-        raise LimitExceeded("master keys", "directory", MAX_MASTER_KEYS)
-    return _changed(directory, (*directory.master_keys, MasterKey(name=name, versions=(key,))))
+    check_limit("master keys", "directory", len(directory.master_keys), MAX_MASTER_KEYS)
+    new = MasterKey(name=name, versions=(key,))
+    return changed(directory, master_keys=(*directory.master_keys, new))
 
 
 def rotate(directory: Directory, name: str, key: bytes) -> Directory:
@@ -37,13 +36,6 @@ def rotate(directory: Directory, name: str, key: bytes) -> Directory:
     existing = find(directory, name)
     if existing is None:
         raise NoSuchMasterKey(name)
-    if len(existing.versions) >= MAX_VERSIONS:
-        raise LimitExceeded("versions", f"master key {name}", MAX_VERSIONS)
+    check_limit("versions", f"master key {name}", len(existing.versions), MAX_VERSIONS)
     rotated = MasterKey(name=name, versions=(*existing.versions, key))
-    return _changed(
-        directory, tuple(rotated if one is existing else one for one in directory.master_keys)
-    )
-
-
-def _changed(directory: Directory, keys: tuple[MasterKey, ...]) -> Directory:
-    return msgspec.structs.replace(directory, version=directory.version + 1, master_keys=keys)
+    return changed(directory, master_keys=replaced(directory.master_keys, rotated))

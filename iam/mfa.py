@@ -14,7 +14,15 @@ import msgspec
 from cryptography.hazmat.primitives.hashes import SHA1
 from cryptography.hazmat.primitives.twofactor.hotp import HOTP
 
-from .directory import OTHER_NAME, changed, check_limit, check_name, check_path, holder_of, replaced
+from .directory import (
+    OTHER_NAME,
+    changed,
+    check_limit,
+    check_name,
+    check_path,
+    get_user,
+    replaced,
+)
 from .errors import MfaDeviceExists, MfaDeviceInUse, NoSuchMfaDevice, WrongCode
 from .model import Directory, MfaDevice
 
@@ -75,7 +83,7 @@ def enable(
     directory: Directory, name: str, user: str, codes: tuple[str, str], *, now_s: float
 ) -> Directory:
     """Assigns the device to the user, given two consecutive codes."""
-    holder_of(directory, user=user)
+    get_user(directory, user)
     device = device_of(directory, name)
     if device.user:
         raise MfaDeviceInUse(name, device.user)

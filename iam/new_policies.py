@@ -1,4 +1,4 @@
-"""Validates new policies more strictly: rejects a Deny whose condition can never be true in Holdfast.
+"""Validates a policy when it is submitted, and rejects a Deny whose condition can never be true in Holdfast.
 
 Policies that are already stored still load and keep their meaning.
 """

@@ -44,10 +44,8 @@ def normal_key(key: str) -> str:
     return head.lower() + slash + tail
 
 
-OBJECT_TAGS = (
-    # Present without a tag name if the object's tags have not been read yet.
-    "s3:existingobjecttag/"
-)
+# Present without a tag name if the object's tags have not been read yet.
+OBJECT_TAGS = "s3:existingobjecttag/"
 
 
 # The values of this key are the normalised names of the keys whose values the caller chose and no
@@ -100,6 +98,12 @@ def parse_tokens(text: str, *, wildcards: bool, variables: bool) -> tuple[Token,
         position = found.end()
     _add_text(tokens, text[position:], wildcards)
     return tuple(tokens)
+
+
+def parse_wildcards(text: str) -> list[str | Wild]:
+    """Splits a pattern into literals and wildcards. ``${...}`` is plain text."""
+    tokens = parse_tokens(text, wildcards=True, variables=False)
+    return [token for token in tokens if isinstance(token, str | Wild)]
 
 
 def _add_text(tokens: list[Token], text: str, wildcards: bool) -> None:

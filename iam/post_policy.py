@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from .canonical import ALGORITHM, TERMINATOR, sign_string, signing_key
-from .claim import Authentication, AuthKind
+from .claim import Authentication, AuthKind, signature_mismatch
 from .claim_parser import split_credential
 from .errors import AuthError
 
@@ -124,12 +124,7 @@ def verify_post_policy(
             f"'{service}'"
         )
     if not hmac.compare_digest(expected.encode(), auth.signature.encode("utf-8", "replace")):
-        raise AuthError(
-            "SignatureDoesNotMatch",
-            "The request signature we calculated does not match the signature you provided. "
-            "Check your key and signing method.",
-            {"AWSAccessKeyId": auth.access_key, "StringToSign": encoded},
-        )
+        raise signature_mismatch(auth, encoded)
     document = _document(encoded)
     expires_s = _expiration(document.get("expiration"))
     if now_s >= expires_s:

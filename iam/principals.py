@@ -9,7 +9,7 @@ from .document import Principals
 
 
 class Request(Protocol):
-    """The part of `iam.evaluate.Request` that is read here."""
+    """The fields of `iam.evaluate.Request` that identify the caller."""
 
     @property
     def principal(self) -> str: ...

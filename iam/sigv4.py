@@ -32,6 +32,7 @@ from .claim import (
     PayloadKind,
     RequestParts,
     content_sha256_mismatch,
+    signature_mismatch,
 )
 from .claim_parser import bad_query, malformed, parse
 from .errors import AuthError
@@ -118,7 +119,10 @@ def verify(
     key = signing_key(secret_key, auth.date, auth.region, auth.service)
     expected = sign_string(key, text)
     if not hmac.compare_digest(expected.encode(), auth.signature.encode("utf-8", "replace")):
-        raise _mismatch(auth, text, canonical)
+        request = canonical.decode("utf-8", "replace")
+        raise signature_mismatch(
+            auth, text, SignatureProvided=auth.signature, CanonicalRequest=request
+        )
     return Verified(key, expected)
 
 
@@ -127,20 +131,6 @@ def _signs_payload(auth: Authentication, parts: RequestParts) -> bool:
     return _CONTENT_SHA256 in auth.signed_headers or any(
         pair.startswith((b"X-Amz-Content-Sha256=", b"X-Amz-Content-SHA256="))
         for pair in parts.raw_query.split(b"&")
-    )
-
-
-def _mismatch(auth: Authentication, text: str, canonical: bytes) -> AuthError:
-    return AuthError(
-        "SignatureDoesNotMatch",
-        "The request signature we calculated does not match the signature you provided. "
-        "Check your key and signing method.",
-        {
-            "AWSAccessKeyId": auth.access_key,
-            "StringToSign": text,
-            "SignatureProvided": auth.signature,
-            "CanonicalRequest": canonical.decode("utf-8", "replace"),
-        },
     )
 
 

@@ -34,15 +34,8 @@ class _StoredDirectory(msgspec.Struct, frozen=True, kw_only=True):
     directory: msgspec.Raw
 
 
-class _DirectoryToStore(msgspec.Struct, frozen=True, kw_only=True):
-    format: int
-    directory: Directory
-
-
 def encode(directory: Directory) -> bytes:
-    return msgspec.msgpack.encode(
-        _DirectoryToStore(format=format_of(directory), directory=directory)
-    )
+    return msgspec.msgpack.encode({"format": format_of(directory), "directory": directory})
 
 
 def format_of(directory: Directory) -> int:

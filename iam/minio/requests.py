@@ -26,7 +26,7 @@ NEVER = ""  # in place of an action: no statement allows it
 
 
 class Request(Protocol):
-    """The part of `iam.evaluate.Request` that is read here."""
+    """The fields of `iam.evaluate.Request` that determine MinIO's permissions."""
 
     @property
     def action(self) -> str: ...
@@ -39,7 +39,7 @@ class Request(Protocol):
 
 
 class Permission(NamedTuple):
-    """An action of MinIO on a resource. A Deny of the action `veto` refuses it too."""
+    """A MinIO action on a resource. A Deny of the action `veto` also denies it."""
 
     action: str
     resource: str

@@ -18,7 +18,7 @@ from ..patterns import (
     Wild,
     glob,
     normal_key,
-    parse_tokens,
+    parse_wildcards,
 )
 from .actions import S3_ACTIONS, counterparts, is_administrative, service_of
 from .requests import NEVER, MinioContext, Permission, Request
@@ -44,7 +44,7 @@ def limits_kms_keys(statement: Statement) -> bool:
 
 
 class MinioStatement:
-    """A compiled statement. Actions that only Holdfast or AWS has keep their usual meaning in it."""
+    """A compiled statement of a MinIO policy. Actions that only Holdfast or AWS has keep their usual meaning."""
 
     def __init__(self, statement: Statement, kind: PolicyKind) -> None:
         self._allow = statement.effect is Effect.ALLOW
@@ -140,13 +140,8 @@ def _native(actions: Iterable[str]) -> Matcher:
 
 
 def _any_of(patterns: Iterable[str]) -> Matcher:
-    matchers = [glob(_wildcards(each)) for each in patterns]
+    matchers = [glob(parse_wildcards(each)) for each in patterns]
     return lambda value: any(matches(value) for matches in matchers)
-
-
-def _wildcards(text: str) -> list[str | Wild]:
-    tokens = parse_tokens(text, wildcards=True, variables=False)
-    return [token for token in tokens if isinstance(token, str | Wild)]
 
 
 def _bytewise(text: str) -> str:
@@ -158,7 +153,7 @@ def _bytewise(text: str) -> str:
 def _matcher(pieces: tuple[tuple[str, bool], ...]) -> Matcher:
     tokens: list[str | Wild] = []
     for text, is_value in pieces:
-        tokens += [_bytewise(text)] if is_value else _wildcards(_bytewise(text))
+        tokens += [_bytewise(text)] if is_value else parse_wildcards(_bytewise(text))
     return glob(tokens)
 
 
@@ -186,7 +181,7 @@ class _PatternWithVariables:
 
 
 class _Condition:
-    """Unlike AWS, MinIO negates a string condition as a whole, and a missing number or date satisfies nothing."""
+    """A condition with MinIO's rules: negation covers all values, and a missing number or date never matches."""
 
     def __init__(self, condition: Condition) -> None:
         self.key = normal_key(condition.key)

@@ -30,11 +30,11 @@ from node.identity.callers import ANONYMOUS_CALLER, Caller, SigningScope
 from node.identity.openid import TokenVerifier
 from node.identity.service import Identity
 from node.observe import audit
-from node.observe.log import get_logger
+from node.observe.log import Log, get_logger
 from node.observe.log import request_id as request_ids
 from node.observe.metrics.requests import RequestMetrics
 from node.runtime.interfaces import Clock, Rng
-from node.s3.errors import retry_headers
+from node.s3.errors import ErrorResponse, retry_headers
 
 # IAM is a global service: clients always sign for this region.
 _REGIONS = frozenset({"us-east-1"})
@@ -57,7 +57,7 @@ class _ActionName:
 
 
 class QueryApi:
-    """Serves the IAM and STS requests for which `takes` returns True."""
+    """Serves the requests of the AWS IAM and STS APIs, which arrive on the S3 port."""
 
     def __init__(
         self,
@@ -69,7 +69,7 @@ class QueryApi:
         rng: Rng,
         *,
         trusted_proxies: tuple[str, ...] = (),
-        log: Any = None,
+        log: Log | None = None,
     ) -> None:
         self._identity = identity
         self._issuers = issuers
@@ -103,10 +103,8 @@ class QueryApi:
                 lambda until: self._serve(scope, receive, action, until),
                 deadline=began + ADMIN["query"].total_s,
             )
-            status, text = (
-                200,
-                responses.response_document(action.name, action.service, result, request_id),
-            )
+            status = 200
+            text = responses.response_document(action.name, action.service, result, request_id)
         except Exception as error:  # every failure becomes an error document
             fault = errors.translate(error)
             self._note(action.name, request_id, error, fault)
@@ -119,9 +117,7 @@ class QueryApi:
         audit.set_result(request_id, status, error=code, sent_bytes=len(text))
         self._metrics.request(action.name, status, self._clock.monotonic() - began)
 
-    def _note(
-        self, name: str, request_id: str, error: Exception, fault: errors.ErrorResponse
-    ) -> None:
+    def _note(self, name: str, request_id: str, error: Exception, fault: ErrorResponse) -> None:
         if isinstance(error, Shed):
             self._metrics.shed("query")
         if fault.internal:

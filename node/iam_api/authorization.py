@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from iam.minio.requests import OPERATION
-from iam.model import Holder, Role, User, iam_arn
+from iam.model import Group, iam_arn
 from node.http.asgi import Scope
 from node.http.proxies import client_origin
 from node.iam_api import responses
-from node.iam_api.types import Action, Call, request_tags
+from node.iam_api.types import Action, Call, find_holder, request_tags, resource_tags
 
 # Actions that create a resource: its type, and the parameter that names it.
 _CREATED = {
@@ -55,11 +55,6 @@ def request_condition_keys(
     }
 
 
-def is_authorized(call: Call, row: Action) -> bool:
-    """Returns whether the caller has all permissions that the action requires."""
-    return first_denied(call, row) is None
-
-
 def first_denied(call: Call, row: Action) -> Permission | None:
     """Returns the first required permission that the caller does not have."""
     context = {**call.context, **action_condition_keys(call, row)}
@@ -94,14 +89,10 @@ def action_condition_keys(call: Call, row: Action) -> dict[str, Any]:
     found |= request_tags(dict(call.tags))
     if call.get("TagKeys"):
         found["aws:TagKeys"] = call["TagKeys"]
-    indexes: Mapping[str, Mapping[str, User | Role]] = {
-        "UserName": call.identities.user_index,
-        "RoleName": call.identities.role_index,
-    }
-    entity = indexes.get(row.resource, {}).get(call.get(row.resource))
-    if entity is not None:
-        for name, value in entity.tags:
-            found |= {f"aws:ResourceTag/{name}": value, f"iam:ResourceTag/{name}": value}
+    kind = row.resource.removesuffix("Name").lower()
+    entity = find_holder(call.identities, kind, call.get(row.resource))
+    if entity is not None and not isinstance(entity, Group):
+        found |= resource_tags(entity.tags)
         if entity.boundary:
             found["iam:PermissionsBoundary"] = responses.boundary_arn(call.identities, entity)
     if call.get("PermissionsBoundary"):
@@ -125,12 +116,7 @@ def target_resource_arn(call: Call, row: Action) -> str:
     if kind == "user" and "UserName" not in call.given and call.caller.principal.arn:
         return call.caller.principal.arn
     name = call[on]
-    indexes: Mapping[str, Mapping[str, Holder]] = {
-        "user": directory.user_index,
-        "group": directory.group_index,
-        "role": directory.role_index,
-    }
-    known = indexes[kind].get(name)
+    known = find_holder(directory, kind, name)
     return iam_arn(call.account, kind, name, known.path if known else call.get("Path", "/"))
 
 

@@ -5,11 +5,10 @@ Source: "Common errors" in the IAM and STS API references, and the errors of eac
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from iam import errors as iam_errors
 from node import errors as node_errors
 from node.iam_api.responses import NAMESPACES
+from node.s3.errors import ErrorResponse
 from node.xml_writer import element, fields, replace_illegal_characters
 
 _STATUS = {
@@ -17,7 +16,6 @@ _STATUS = {
     "DeleteConflict": 409,
     "EntityAlreadyExists": 409,
     "ExpiredToken": 403,
-    "InternalFailure": 500,
     "InvalidAuthenticationCode": 403,
     "InvalidClientTokenId": 403,
     "LimitExceeded": 409,
@@ -29,49 +27,34 @@ _STATUS = {
     "SignatureDoesNotMatch": 403,
     "Throttling": 429,
 }
-_DIRECTORY: tuple[tuple[tuple[type[iam_errors.DirectoryError], ...], str], ...] = (
-    (
-        (
-            iam_errors.NoSuchUser,
-            iam_errors.NoSuchGroup,
-            iam_errors.NoSuchRole,
-            iam_errors.NoSuchPolicy,
-            iam_errors.NoSuchInlinePolicy,
-            iam_errors.NoSuchProvider,
-            iam_errors.NoSuchAccessKey,
-            iam_errors.NoSuchAccount,
-            iam_errors.NoSuchMfaDevice,
-            iam_errors.NotAttached,
-            iam_errors.NotAMember,
-        ),
-        "NoSuchEntity",
-    ),
-    (
-        (
-            iam_errors.UserExists,
-            iam_errors.GroupExists,
-            iam_errors.RoleExists,
-            iam_errors.PolicyExists,
-            iam_errors.ProviderExists,
-            iam_errors.AccessKeyExists,
-            iam_errors.MfaDeviceExists,
-        ),
-        "EntityAlreadyExists",
-    ),
-    (
-        (
-            iam_errors.GroupInUse,
-            iam_errors.PolicyInUse,
-            iam_errors.LastAccessKey,
-            iam_errors.MfaDeviceInUse,
-        ),
-        "DeleteConflict",
-    ),
-    ((iam_errors.WrongCode,), "InvalidAuthenticationCode"),
-    ((iam_errors.LimitExceeded,), "LimitExceeded"),
-    ((iam_errors.PolicyIsBuiltIn,), "AccessDenied"),
-    ((iam_errors.InvalidName,), "ValidationError"),
-)
+_DIRECTORY: dict[type[iam_errors.DirectoryError], str] = {
+    iam_errors.NoSuchUser: "NoSuchEntity",
+    iam_errors.NoSuchGroup: "NoSuchEntity",
+    iam_errors.NoSuchRole: "NoSuchEntity",
+    iam_errors.NoSuchPolicy: "NoSuchEntity",
+    iam_errors.NoSuchInlinePolicy: "NoSuchEntity",
+    iam_errors.NoSuchProvider: "NoSuchEntity",
+    iam_errors.NoSuchAccessKey: "NoSuchEntity",
+    iam_errors.NoSuchAccount: "NoSuchEntity",
+    iam_errors.NoSuchMfaDevice: "NoSuchEntity",
+    iam_errors.NotAttached: "NoSuchEntity",
+    iam_errors.NotAMember: "NoSuchEntity",
+    iam_errors.UserExists: "EntityAlreadyExists",
+    iam_errors.GroupExists: "EntityAlreadyExists",
+    iam_errors.RoleExists: "EntityAlreadyExists",
+    iam_errors.PolicyExists: "EntityAlreadyExists",
+    iam_errors.ProviderExists: "EntityAlreadyExists",
+    iam_errors.AccessKeyExists: "EntityAlreadyExists",
+    iam_errors.MfaDeviceExists: "EntityAlreadyExists",
+    iam_errors.GroupInUse: "DeleteConflict",
+    iam_errors.PolicyInUse: "DeleteConflict",
+    iam_errors.LastAccessKey: "DeleteConflict",
+    iam_errors.MfaDeviceInUse: "DeleteConflict",
+    iam_errors.WrongCode: "InvalidAuthenticationCode",
+    iam_errors.LimitExceeded: "LimitExceeded",
+    iam_errors.PolicyIsBuiltIn: "AccessDenied",
+    iam_errors.InvalidName: "ValidationError",
+}
 # Maps S3 authentication error codes to IAM and STS codes.
 _AUTHENTICATION = {
     "AccessDenied": "AccessDenied",
@@ -91,45 +74,32 @@ class Refused(node_errors.CodedError):
     """A rejected request. `code` is an IAM or STS error code."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ErrorResponse:
-    """An error as the client sees it. `internal` marks an unexpected exception."""
-
-    code: str
-    message: str
-    retry_after_s: int = 0
-    internal: bool = False
-
-    @property
-    def status(self) -> int:
-        return _STATUS.get(self.code, 400)
+def _response(code: str, message: str, retry_after_s: int = 0) -> ErrorResponse:
+    status = _STATUS.get(code, 400)
+    return ErrorResponse(code=code, status=status, message=message, retry_after_s=retry_after_s)
 
 
 def translate(error: BaseException) -> ErrorResponse:
     if isinstance(error, node_errors.ClientError):
         if error.code == "InvalidArgument":  # raised by the marker parser shared with S3
-            return ErrorResponse(code="ValidationError", message=str(error))
-        return ErrorResponse(code=error.code, message=str(error))
+            return _response("ValidationError", str(error))
+        return _response(error.code, str(error))
     if isinstance(error, iam_errors.AuthError):
         # Omit the details, which contain the string to sign and are of no use here.
         code = _AUTHENTICATION.get(error.code, "IncompleteSignature")
-        return ErrorResponse(code=code, message=error.message)
+        return _response(code, error.message)
     if isinstance(error, iam_errors.MalformedPolicy):
-        return ErrorResponse(code="MalformedPolicyDocument", message=str(error))
-    for kinds, code in _DIRECTORY:
-        if isinstance(error, kinds):
-            return ErrorResponse(code=code, message=str(error))
+        return _response("MalformedPolicyDocument", str(error))
     if isinstance(error, iam_errors.DirectoryError):
-        return ErrorResponse(code="InvalidInput", message=str(error))
+        return _response(_DIRECTORY.get(type(error), "InvalidInput"), str(error))
     if isinstance(error, node_errors.Unavailable):
         what = "The service is temporarily unavailable. Please retry."
         if isinstance(error, node_errors.OutcomeUnknown):
             what = "The change timed out and may or may not have been applied. Check its result before you retry."
-        return ErrorResponse(
-            code="ServiceUnavailable", message=what, retry_after_s=max(1, error.retry_after_s)
-        )
+        return _response("ServiceUnavailable", what, max(1, error.retry_after_s))
     return ErrorResponse(
         code="InternalFailure",
+        status=500,
         message="The request processing has failed because of an unknown error.",
         internal=True,
     )

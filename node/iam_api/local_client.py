@@ -10,12 +10,12 @@ from dataclasses import replace
 from typing import Any
 
 from iam.errors import AuthError
-from iam.model import AccessKey, Directory, Holder, iam_arn
+from iam.model import AccessKey, Directory, iam_arn
 from node.http.asgi import Scope
 from node.iam_api import authorization, responses
 from node.iam_api.actions import ACTIONS
 from node.iam_api.handlers import users
-from node.iam_api.types import Action, Call
+from node.iam_api.types import Action, Call, find_holder
 from node.identity.callers import ANONYMOUS_CALLER, Caller, Credential
 from node.identity.openid import TokenVerifier
 from node.identity.openid_login import CodeFlow
@@ -44,6 +44,10 @@ class AuthorizedDirectory:
     def may(self, action: str, **given: str) -> bool:
         """Returns whether the caller is also allowed another action."""
         return _allows(self._call, action, given)
+
+    def require(self, action: str, **given: str) -> None:
+        if not self.may(action, **given):
+            raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
 
     def new_key(self, access_key: str, secret: str) -> AccessKey:
         """Returns a new, unassigned access key. An empty id or secret is generated randomly."""
@@ -116,9 +120,7 @@ class LocalIamClient:
     async def assume_role(
         self, scope: Scope, token: str, role: str, session: str, *, deadline: float
     ) -> tuple[Credential, str]:
-        """Assumes a role with an OpenID Connect token, for its maximum duration. Returns credential and session
-        token.
-        """
+        """Assumes a role with an OpenID Connect token for as long as allowed. Returns the credential and its token."""
         call = await self._call(scope, ANONYMOUS_CALLER, deadline)
         found = call.identities.role_index.get(role)
         given = {
@@ -156,17 +158,12 @@ def _allows(call: Call, action: str, given: Mapping[str, str]) -> bool:
     row = _SET_USER_ENABLED if name == _SET_USER_ENABLED.name else ACTIONS[name]
     if "PolicyArn" in row.parameters and "PolicyName" in given:
         given = {**given, "PolicyArn": _arn_of(call.identities, given["PolicyName"])}
-    return authorization.is_authorized(replace(call, given=given), row)
+    return authorization.first_denied(replace(call, given=given), row) is None
 
 
 def _arn(directory: Directory, kind: str, name: str) -> str:
     """Returns the ARN of a user, group or role, whether or not it exists."""
-    indexes: Mapping[str, Mapping[str, Holder]] = {
-        "user": directory.user_index,
-        "group": directory.group_index,
-        "role": directory.role_index,
-    }
-    found = indexes[kind].get(name)
+    found = find_holder(directory, kind, name)
     return iam_arn(directory.account, kind, name, found.path if found else "/")
 
 

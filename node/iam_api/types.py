@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from iam.model import Directory, PrincipalKind, Tags
+from iam.model import Directory, Holder, Policy, PrincipalKind, Tags
 from node.iam_api.errors import Refused
 from node.iam_api.responses import Element
 from node.identity.callers import Caller
@@ -15,6 +15,7 @@ from node.identity.service import Identity
 from node.s3.messages import codec
 
 T = TypeVar("T")
+Named = TypeVar("Named", bound=Holder | Policy)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -67,6 +68,12 @@ class Call:
         marker = codec.list_token(name(found[limit - 1]))
         return found[:limit], {"IsTruncated": True, "Marker": marker}
 
+    def paginate_by_path(self, items: Iterable[Named]) -> tuple[list[Named], Element]:
+        """Returns the requested page of the items whose path begins with PathPrefix."""
+        prefix = self.get("PathPrefix")
+        matching = (item for item in items if item.path.startswith(prefix))
+        return self.page(matching, lambda item: item.name)
+
     async def change(self, modify: Callable[[Directory], Directory]) -> Directory:
         """Modifies the identities of the caller's account and returns the new state."""
         return await self.identity.changes.change_within(
@@ -88,6 +95,16 @@ class Call:
 
 def _sort_key(name: str) -> tuple[str, str]:
     return name.lower(), name
+
+
+def find_holder(directory: Directory, kind: str, name: str) -> Holder | None:
+    """Returns the named "user", "group" or "role", or None if it does not exist or `kind` is another."""
+    indexes: Mapping[str, Mapping[str, Holder]] = {
+        "user": directory.user_index,
+        "group": directory.group_index,
+        "role": directory.role_index,
+    }
+    return indexes.get(kind, {}).get(name)
 
 
 def request_tags(tags: Mapping[str, str | tuple[str, ...]]) -> Mapping[str, str | tuple[str, ...]]:

@@ -17,7 +17,7 @@ _MAX_LISTED = 20  # problems listed in one error message
 
 
 class AuthorizedDirectory(Protocol):
-    """The identities of the caller's account, with a check of the caller's permissions on them."""
+    """Gives access to the identities of the caller's account and checks the caller's permissions on them."""
 
     now_s: float
     root_key: str

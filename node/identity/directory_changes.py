@@ -1,13 +1,12 @@
-"""Write operations on the IAM directory: users, access keys, policies, master keys and accounts."""
+"""Commits changes to the IAM directory: master keys, accounts, and the identities within an account."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
-from iam import accounts, master_keys, mfa, policies
-from iam import directory as directories
-from iam.errors import AccessKeyExists, NoSuchAccessKey
-from iam.model import AccessKey, Account, Directory, KeyStatus, MasterKey, User
+from iam import accounts, master_keys, mfa
+from iam.errors import AccessKeyExists
+from iam.model import AccessKey, Account, Directory, MasterKey
 from iam.secrets import (
     ACCESS_KEY_ID_RANDOM_BYTES,
     KEY_BYTES,
@@ -20,39 +19,13 @@ from node.runtime.interfaces import Clock, Rng
 
 
 class DirectoryChanges:
-    """Each method returns once a quorum has applied the change. See `DirectoryReplica.change` for errors."""
+    """Changes the IAM directory, returning once a quorum has applied the change. See `DirectoryReplica.change`."""
 
     def __init__(self, root_key: str, replica: DirectoryReplica, clock: Clock, rng: Rng) -> None:
         self.root_key = root_key
         self._replica = replica
         self._clock = clock
         self._rng = rng
-
-    async def create_user(self, name: str, *, deadline: float) -> User:
-        now_s = self._clock.now()
-        changed = await self._change(
-            lambda directory: directories.add_user(directory, name, now_s=now_s), deadline
-        )
-        return changed.user_index[name]
-
-    async def delete_user(self, name: str, *, deadline: float) -> None:
-        await self._change(lambda directory: directories.remove_user(directory, name), deadline)
-
-    async def set_user_enabled(self, name: str, enabled: bool, *, deadline: float) -> User:
-        changed = await self._change(
-            lambda directory: directories.set_user_enabled(directory, name, enabled), deadline
-        )
-        return changed.user_index[name]
-
-    async def create_access_key(
-        self, user: str, *, access_key: str = "", secret: str = "", deadline: float
-    ) -> AccessKey:
-        """Creates an access key, generating any value that is not given. The secret is returned only this once."""
-        key = self.new_key(access_key, secret)
-        await self._change(
-            lambda directory: directories.add_access_key(directory, user, key), deadline
-        )
-        return key
 
     def new_key(self, access_key: str = "", secret: str = "") -> AccessKey:
         """Builds an access key without storing it."""
@@ -67,71 +40,39 @@ class DirectoryChanges:
     def new_mfa_secret(self) -> bytes:
         return self._rng.bytes(mfa.SECRET_BYTES)
 
-    async def delete_access_key(self, user: str, access_key: str, *, deadline: float) -> None:
-        await self._change(
-            lambda directory: directories.remove_access_key(
-                directory, _key_of(directory, user, access_key)
-            ),
-            deadline,
-        )
-
-    async def set_access_key_status(
-        self, user: str, access_key: str, status: KeyStatus, *, deadline: float
-    ) -> None:
-        await self._change(
-            lambda directory: directories.set_access_key_status(
-                directory, _key_of(directory, user, access_key), status
-            ),
-            deadline,
-        )
-
-    async def put_policy(self, name: str, document: str | bytes, *, deadline: float) -> None:
-        await self._change(
-            lambda directory: policies.put_policy(directory, name, document), deadline
-        )
-
-    async def delete_policy(self, name: str, *, deadline: float) -> None:
-        await self._change(lambda directory: policies.remove_policy(directory, name), deadline)
-
-    async def attach(self, policy: str, user: str, *, deadline: float) -> None:
-        await self._change(
-            lambda directory: policies.attach(directory, policy, user=user), deadline
-        )
-
-    async def detach(self, policy: str, user: str, *, deadline: float) -> None:
-        await self._change(
-            lambda directory: policies.detach(directory, policy, user=user), deadline
-        )
-
     async def create_master_key(self, name: str, *, deadline: float) -> MasterKey:
         """Creates a master key, or returns the existing key of that name."""
         key = self._rng.bytes(KEY_BYTES)
-        changed = await self._change(lambda d: master_keys.create(d, name, key), deadline)
+        changed = await self._replica.change(
+            lambda d: master_keys.create(d, name, key), deadline=deadline
+        )
         return next(one for one in changed.master_keys if one.name == name)
 
     async def rotate_master_key(self, name: str, *, deadline: float) -> MasterKey:
         key = self._rng.bytes(KEY_BYTES)
-        changed = await self._change(lambda d: master_keys.rotate(d, name, key), deadline)
+        changed = await self._replica.change(
+            lambda d: master_keys.rotate(d, name, key), deadline=deadline
+        )
         return next(one for one in changed.master_keys if one.name == name)
-
-    async def _change(self, modify: Callable[[Directory], Directory], deadline: float) -> Directory:
-        return await self._replica.change(modify, deadline=deadline)
 
     async def create_account(self, name: str, *, deadline: float) -> Account:
         """Creates an account with one access key, whose secret is returned only this once."""
         key, now_s = self.new_key(), self._clock.now()
-        changed = await self._change(
-            lambda directory: accounts.add_account(directory, name, key, now_s=now_s), deadline
+        changed = await self._replica.change(
+            lambda directory: accounts.add_account(directory, name, key, now_s=now_s),
+            deadline=deadline,
         )
         return changed.account_index[name]
 
     async def set_account_alias(self, account: str, alias: str, *, deadline: float) -> None:
-        await self._change(
-            lambda directory: accounts.set_alias(directory, account, alias), deadline
+        await self._replica.change(
+            lambda directory: accounts.set_alias(directory, account, alias), deadline=deadline
         )
 
     async def delete_account(self, name: str, *, deadline: float) -> None:
-        await self._change(lambda directory: accounts.remove_account(directory, name), deadline)
+        await self._replica.change(
+            lambda directory: accounts.remove_account(directory, name), deadline=deadline
+        )
 
     async def change_account_keys(
         self,
@@ -140,23 +81,15 @@ class DirectoryChanges:
         *,
         deadline: float,
     ) -> None:
-        await self._change(
-            lambda directory: accounts.change_keys(directory, account, change), deadline
+        await self._replica.change(
+            lambda directory: accounts.change_keys(directory, account, change), deadline=deadline
         )
 
     async def change_within(
         self, account: str, modify: Callable[[Directory], Directory], *, deadline: float
     ) -> Directory:
         """Applies `modify` to one account's identities and returns the result."""
-        changed = await self._change(
-            lambda directory: accounts.within(directory, account, modify), deadline
+        changed = await self._replica.change(
+            lambda directory: accounts.within(directory, account, modify), deadline=deadline
         )
         return changed.identities[account]
-
-
-def _key_of(directory: Directory, user: str, access_key: str) -> str:
-    """Returns the key id. Raises NoSuchAccessKey unless the key belongs to this user."""
-    found = directory.key_index.get(access_key)
-    if found is None or found[0].name != user:
-        raise NoSuchAccessKey(access_key)
-    return access_key

@@ -20,6 +20,7 @@ import hmac
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
+from typing import TypeVar
 
 import msgspec
 
@@ -54,6 +55,9 @@ class _StoredDriveCopy(msgspec.Struct, frozen=True, kw_only=True):
     mac: bytes
 
 
+_Stored = TypeVar("_Stored", _StoredDirectory, _StoredDriveCopy)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyEncryptionKeys:
     """Key-encryption keys, 32 bytes each. `own` are used for writing, the current one first. `first` derives the
@@ -73,7 +77,7 @@ class DecryptedDirectory:
     rewrap: bool
 
     def __repr__(self) -> str:
-        return f"Opened(version={self.directory.version}, rewrap={self.rewrap})"
+        return f"DecryptedDirectory(version={self.directory.version}, rewrap={self.rewrap})"
 
 
 async def derive_keks(
@@ -193,27 +197,22 @@ class DirectoryCipher:
         return self._rng.bytes(KEY_BYTES)
 
 
-def _decode(data: bytes) -> _StoredDirectory:
+def _decode_stored(data: bytes, kind: type[_Stored], what: str) -> _Stored:
     try:
-        stored = msgspec.msgpack.decode(data, type=_StoredDirectory)
+        stored = msgspec.msgpack.decode(data, type=kind)
     except (msgspec.DecodeError, RecursionError) as error:
-        raise CorruptDirectory(f"the identity document cannot be read: {error}") from None
+        raise CorruptDirectory(f"{what} cannot be read: {error}") from None
     if stored.format != FORMAT:
-        raise CorruptDirectory(
-            f"the identity document has format {stored.format}; this version reads {FORMAT}"
-        )
+        raise CorruptDirectory(f"{what} has format {stored.format}; this version reads {FORMAT}")
+    return stored
+
+
+def _decode(data: bytes) -> _StoredDirectory:
+    stored = _decode_stored(data, _StoredDirectory, "the identity document")
     if not 0 < len(stored.wraps) <= _MAX_WRAPS:
         raise CorruptDirectory(f"the identity document has {len(stored.wraps)} wrapped keys")
     return stored
 
 
 def _decode_copy(data: bytes) -> _StoredDriveCopy:
-    try:
-        copy = msgspec.msgpack.decode(data, type=_StoredDriveCopy)
-    except (msgspec.DecodeError, RecursionError) as error:
-        raise CorruptDirectory(f"the copy of the identities cannot be read: {error}") from None
-    if copy.format != FORMAT:
-        raise CorruptDirectory(
-            f"the copy of the identities has format {copy.format}; this version reads {FORMAT}"
-        )
-    return copy
+    return _decode_stored(data, _StoredDriveCopy, "the copy of the identities")

@@ -17,14 +17,12 @@ IDENTITY_COPY_TIMEOUT_S = 3.0  # timeout for reading or writing one drive's copy
 
 
 class DriveCopies:
-    """Implements `LocalCopies` on this node's drives."""
+    """Reads and writes the copies of the encrypted IAM directory on this node's drives."""
 
     def __init__(self, gate: DriveGate, clock: Clock) -> None:
         self._gate = gate
         self._clock = clock
-        self._stored: dict[
-            bytes, bytes
-        ] = {}  # the copy that each drive is known to hold, by drive id
+        self._stored: dict[bytes, bytes] = {}  # the copy that each drive holds, by drive id
 
     async def read(self) -> tuple[bytes, ...]:
         drives = [drive for drive in self._gate.local_drives() if drive.drive_id]

@@ -6,7 +6,7 @@ from typing import Protocol
 
 
 class Broadcaster(Protocol):
-    """Notifies the other nodes of a change: sends `announcement(version)` and checks responses with `applied`."""
+    """Notifies the other nodes of a new directory version and counts their confirmations."""
 
     async def broadcast(self, version: int, *, needed: int, deadline: float) -> int:
         """Returns how many peers confirmed the version before the deadline.

@@ -6,36 +6,26 @@ memory and copied to its drives. A rotated key keeps its older versions, which s
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from typing import Protocol
+from collections.abc import Callable
 
 from iam.errors import SealBroken, WrongSecret
 from iam.master_keys import find
-from iam.model import Directory, MasterKey
+from iam.model import MasterKey
 from iam.secrets import NONCE_BYTES, unwrap_key, wrap_key
 from node.errors import CodedError, DataCorrupt
 from node.guard.policy import ADMIN
-from node.identity.directory_changes import DirectoryChanges
+from node.identity.service import Identity
 from node.model.encryption import VAULT_PREFIX
 from node.runtime.interfaces import Clock, Rng
 
-# created when the first object requests encryption without naming a key
+# Created when the first object requests encryption without naming a key.
 DEFAULT_KEY_NAME = "holdfast"
 
 
-class DirectorySource(Protocol):
-    """The part of `Identity` that reads and changes the directory."""
-
-    @property
-    def changes(self) -> DirectoryChanges: ...
-
-    def directory(self, *, deadline: float) -> Awaitable[Directory]: ...
-
-
 class MasterKeys:
-    """Implements `KeyRing` with the master keys in the IAM directory."""
+    """Wraps and unwraps object keys with the master keys in the IAM directory."""
 
-    def __init__(self, identity: Callable[[], DirectorySource], clock: Clock, rng: Rng) -> None:
+    def __init__(self, identity: Callable[[], Identity], clock: Clock, rng: Rng) -> None:
         self._identity = identity
         self._clock = clock
         self._rng = rng

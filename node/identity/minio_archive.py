@@ -15,10 +15,11 @@ from typing import Annotated, Any, TypeVar
 
 import msgspec
 
+from iam.canonical import iso_date
 from iam.errors import DirectoryError
 from iam.foreign_policies import built_in_shown, inherits
 from iam.imports import SAME, Export, ForeignGroup, ForeignKey, ForeignUser
-from iam.model import BUILT_IN_POLICIES, Directory, Holder, InlinePolicy, KeyStatus, User
+from iam.model import BUILT_IN_POLICIES, AccessKey, Directory, Holder, InlinePolicy, KeyStatus, User
 from node.model.archives import InvalidArchive, pack, unpack
 
 FOLDER = "iam-assets"
@@ -46,7 +47,7 @@ class _Group(msgspec.Struct):
 
 
 class _Mapping(msgspec.Struct):
-    """Comma-separated policy names."""
+    """The policies attached to a user or group, as comma-separated names."""
 
     policy: str = ""
     policies: str = ""  # the field's name in early versions of RustFS
@@ -197,7 +198,7 @@ def write(directory: Directory) -> bytes:
             for group in directory.groups
         },
         _KEYS: {
-            key.id: _key_out(user, key.id)
+            key.id: _key_out(user, key)
             for user in directory.users
             for key in user.access_keys
             if key.id != user.name
@@ -233,8 +234,7 @@ def _user_out(user: User) -> dict[str, str]:
     return {"secretKey": secret, "status": "enabled" if user.enabled else "disabled"}
 
 
-def _key_out(user: User, identifier: str) -> dict[str, Any]:
-    key = next(each for each in user.access_keys if each.id == identifier)
+def _key_out(user: User, key: AccessKey) -> dict[str, Any]:
     own = "embedded-policy" if key.policy else "inherited-policy"
     return {
         "parent": user.name,
@@ -246,5 +246,5 @@ def _key_out(user: User, identifier: str) -> dict[str, Any]:
         "status": "on" if key.status is KeyStatus.ACTIVE else "off",
         "name": key.title,
         "description": key.description,
-        "expiration": datetime.fromtimestamp(key.expires_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
+        "expiration": iso_date(key.expires_s),
     }

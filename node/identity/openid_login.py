@@ -14,9 +14,9 @@ import base64
 import hashlib
 import hmac
 import json
-from collections.abc import Awaitable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 from urllib.parse import quote, urlencode
 
 import jwt
@@ -32,6 +32,7 @@ from node.runtime.http_client import HttpResponse
 from node.runtime.interfaces import Clock, Rng
 
 PURPOSE = "openid login"  # key derivation label
+T = TypeVar("T")
 _DEFAULT_SCOPES = ("openid", "profile", "email")
 
 
@@ -128,21 +129,21 @@ class CodeFlow:
         deadline: float,
     ) -> LoginResult:
         """Finishes a login from the callback's query parameters (`given`). Raises CodedError if it is invalid."""
-        login, claimed = self._login(name), _read(ticket)
+        login, (raw_ticket, started) = self._login(name), _read(ticket)
         state = given.get("state", "").encode()
-        key = next((k for k in keys if _equal(state, _mac(k, b"state", claimed[0]))), None)
-        if key is None or claimed[1].login != name:
+        key = next((k for k in keys if _equal(state, _mac(k, b"state", raw_ticket))), None)
+        if key is None or started.login != name:
             raise _refused("it was not started in this browser")
-        if self._clock.now() >= claimed[1].expires_s:
+        if self._clock.now() >= started.expires_s:
             raise _refused("it timed out")
         if given.get("iss", login.issuer).rstrip("/") != login.issuer:
             raise _refused("the response came from another issuer")
         if "code" not in given:
             reason = given.get("error_description") or given.get("error") or "nothing"
             raise _refused(f"{name} returned an error: {reason[:300]}")
-        token = await self._redeem(login, given["code"], back, key, claimed[0], deadline)
+        token = await self._redeem(login, given["code"], back, key, raw_ticket, deadline)
         claims = _claims(token)
-        if not _equal(str(claims.get("nonce", "")).encode(), _mac(key, b"nonce", claimed[0])):
+        if not _equal(str(claims.get("nonce", "")).encode(), _mac(key, b"nonce", raw_ticket)):
             raise _refused("the token belongs to another login")
         audience = claims.get("aud")
         if login.client not in (audience if isinstance(audience, list) else [audience]):
@@ -153,7 +154,7 @@ class CodeFlow:
             raise _refused("the token comes from another issuer")
         email = None if email_is_unverified(claims) else claims.get("email")
         who = email or claims.get("preferred_username") or claims.get("sub")
-        return LoginResult(token, str(who), login.roles, claimed[1].then)
+        return LoginResult(token, str(who), login.roles, started.then)
 
     def _login(self, name: str) -> OpenIdLogin:
         login = self._logins.get(name)
@@ -193,16 +194,10 @@ class CodeFlow:
                 form["client_secret"] = login.secret.value
         address = discovery_endpoint(discovery, login.issuer, "token_endpoint")
 
-        async def ask() -> HttpResponse:
-            return await self._send(
-                "POST",
-                address,
-                headers,
-                urlencode(form).encode(),
-                max_bytes=limits.OPENID_DOCUMENT_BYTES,
-            )
-
-        response = await self._call_issuer(ask, deadline)
+        data, max_bytes = urlencode(form).encode(), limits.OPENID_DOCUMENT_BYTES
+        response = await self._call_issuer(
+            lambda: self._send("POST", address, headers, data, max_bytes=max_bytes), deadline
+        )
         try:
             body = json.loads(response.body)
         except (ValueError, RecursionError):
@@ -216,7 +211,7 @@ class CodeFlow:
             raise _refused(f"the issuer returned no token: {str(reason)[:300]}")
         return token
 
-    async def _call_issuer(self, request: Any, deadline: float) -> Any:
+    async def _call_issuer(self, request: Callable[[], Awaitable[T]], deadline: float) -> T:
         try:
             return await self._guard.run(
                 "admin", "issuer_keys", ADMIN["issuer_keys"], None,

@@ -22,7 +22,6 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any
 
 import msgspec
 import structlog
@@ -95,9 +94,7 @@ class DirectoryReplica:
         self._log = structlog.get_logger("holdfast.identity")
         self._known: DirectorySnapshot | None = None
         self._verified = False  # whether `known` came from a quorum read
-        self._local_copy: tuple[int, DecryptedDirectory] | None = (
-            None  # the copy on the local drives at start-up
-        )
+        self._local_copy: tuple[int, DecryptedDirectory] | None = None  # as found at start-up
         self._to_keep: tuple[int, bytes] | None = None  # the copy to write to the local drives
         self._rewrap = False
         self._problem = ""
@@ -427,9 +424,7 @@ def confirms_version(answer: bytes, version: int) -> bool:
 
 
 def decode_announcement(payload: bytes) -> int:
-    """Decodes the version in an announcement."""
     try:
-        version: Any = msgspec.msgpack.decode(payload, type=int)
+        return msgspec.msgpack.decode(payload, type=int)
     except msgspec.DecodeError as error:
         raise HoldfastError(f"invalid IAM directory version: {error}") from None
-    return int(version)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import hmac
 from collections.abc import Callable, Mapping
-from typing import Any
 
 from iam import decide, ids, sigv4
 from iam.document import Document as PolicyDocument
@@ -17,6 +16,7 @@ from iam.errors import AuthError
 from iam.evaluate import CompiledPolicy, Decision, Request
 from iam.minio.requests import SERVICE_ACCOUNT
 from iam.model import ROOT, Directory, Ids
+from iam.patterns import ContextValue
 from iam.sigv4 import Authentication, PostPolicy, RequestParts
 from node.buckets.system_documents import Documents
 from node.config.feature_levels import MINIO_POLICIES
@@ -63,7 +63,6 @@ class Identity:
         self.replica = replica
         self._keks = keks
         self._clock = clock
-        self._rng = rng
         self.uses = uses
         self._callers: dict[str, Credential] = {}
         self._callers_of: DirectorySnapshot | None = None
@@ -209,7 +208,7 @@ class Identity:
         caller: Caller,
         action: str,
         resource_arn: str,
-        context: Mapping[str, Any],
+        context: Mapping[str, ContextValue],
         *,
         resource_policy: PolicyDocument | CompiledPolicy | None = None,
         owner: str = "",
@@ -247,35 +246,9 @@ class Identity:
         return known.directory if known is not None else _EMPTY
 
     def allows(
-        self,
-        caller: Caller,
-        action: str,
-        resource_arn: str,
-        context: Mapping[str, Any],
-        *,
-        resource_policy: PolicyDocument | CompiledPolicy | None = None,
-        owner: str = "",
+        self, caller: Caller, action: str, resource_arn: str, context: Mapping[str, ContextValue]
     ) -> bool:
-        decision = self.decide(
-            caller, action, resource_arn, context, resource_policy=resource_policy, owner=owner
-        )
-        return decision is Decision.ALLOW
-
-    def authorize(
-        self,
-        caller: Caller,
-        action: str,
-        resource_arn: str,
-        context: Mapping[str, Any],
-        *,
-        resource_policy: PolicyDocument | CompiledPolicy | None = None,
-        owner: str = "",
-    ) -> None:
-        """Raises AuthError (AccessDenied) unless the action is allowed."""
-        if not self.allows(
-            caller, action, resource_arn, context, resource_policy=resource_policy, owner=owner
-        ):
-            raise AuthError("AccessDenied", "Access Denied")
+        return self.decide(caller, action, resource_arn, context) is Decision.ALLOW
 
     async def principals_of(
         self, document: PolicyDocument, *, deadline: float
@@ -311,11 +284,6 @@ class Identity:
         return self._keks.own
 
     # ---- the directory --------------------------------------------------------------------------------
-    @property
-    def version(self) -> int:
-        """The version of this node's replica, or 0 if there is none yet."""
-        known = self.replica.known
-        return 0 if known is None else known.version
 
     @property
     def ready(self) -> bool:

@@ -28,7 +28,7 @@ from node.identity.callers import Caller, Credential
 from node.identity.replica import DirectoryReplica
 from node.runtime.interfaces import Clock, Rng
 
-SESSION_CACHE_SIZE = 1024  # decrypted tokens that are cached
+SESSION_CACHE_SIZE = 1024  # decrypted tokens
 
 
 class CredentialLookup(Protocol):

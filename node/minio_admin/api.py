@@ -10,7 +10,6 @@ import hashlib
 import hmac
 import uuid
 from collections.abc import Callable
-from typing import Any
 from urllib.parse import parse_qs, unquote
 
 import msgspec
@@ -30,7 +29,7 @@ from node.minio_admin.dispatch import PREFIX
 from node.minio_admin.routes import ROUTES
 from node.minio_admin.types import MinioAdminRequest, Refused, Route, Services, invalid_argument
 from node.observe import audit
-from node.observe.log import get_logger
+from node.observe.log import Log, get_logger
 from node.observe.log import request_id as request_ids
 from node.observe.metrics.requests import RequestMetrics
 from node.runtime.interfaces import Clock, Rng
@@ -42,7 +41,7 @@ _UNKNOWN = "Unknown"
 
 
 class MinioAdminApi:
-    """Serves the requests that node.minio_admin.dispatch accepts."""
+    """Serves the requests of MinIO's admin API, which clients such as `mc admin` send to the S3 port."""
 
     def __init__(
         self,
@@ -54,7 +53,7 @@ class MinioAdminApi:
         clock: Clock,
         rng: Rng,
         *,
-        log: Any = None,
+        log: Log | None = None,
     ) -> None:
         self._services = services
         self._identity = identity
@@ -155,9 +154,9 @@ class MinioAdminApi:
         if result is None:
             return route.status, b""
         data = result if isinstance(result, bytes) else msgspec.json.encode(result)
-        return route.status, await self._sealer.seal(
-            secret, data
-        ) if route.encrypted_response else data
+        if route.encrypted_response:
+            data = await self._sealer.seal(secret, data)
+        return route.status, data
 
 
 async def _body(receive: Receive, max_bytes: int) -> bytes:

@@ -18,11 +18,11 @@ _ADDED = {
 async def export(call: MinioAdminRequest) -> bytes:
     """Exports identities with their secrets. The caller must be allowed to create access keys for every user."""
     allowed = await call.identities("iam:ListUsers")
-    allowed.need("iam:ListGroups")
+    allowed.require("iam:ListGroups")
     for user in allowed.directory.users:
-        allowed.need("iam:CreateAccessKey", UserName=user.name)
+        allowed.require("iam:CreateAccessKey", UserName=user.name)
     for policy in allowed.directory.policies:
-        allowed.need("iam:GetPolicyVersion", PolicyName=policy.name)
+        allowed.require("iam:GetPolicyVersion", PolicyName=policy.name)
     return minio_archive.write(allowed.directory)
 
 

@@ -7,10 +7,11 @@ from typing import Any
 
 import msgspec
 
+from iam.canonical import iso_date
 from node.admin_api import models
 from node.buckets.quota import quota_of, set_quota
 from node.errors import Unavailable
-from node.minio_admin.types import MinioAdminRequest, Refused, format_time
+from node.minio_admin.types import MinioAdminRequest, Refused
 from node.model.buckets import BucketInfo, BucketUsage, Quota
 
 _ONLINE = "online"
@@ -149,7 +150,7 @@ async def usage(call: MinioAdminRequest) -> Any:
         return sum(map(count, found.values()))
 
     return {
-        "lastUpdate": format_time(call.services.clock.now()),
+        "lastUpdate": iso_date(call.services.clock.now()),
         "objectsCount": every(lambda each: each.objects),
         "objectsTotalSize": every(lambda each: each.size_bytes),
         "bucketsCount": len(names),

@@ -12,7 +12,7 @@ _SIGNED = b"//s3/aws4_request"
 
 
 class MinioAdminDispatcher:
-    """An ASGI application that passes the requests for which `takes` returns True to `inner`."""
+    """An ASGI application that recognizes MinIO admin requests and passes them to `inner`."""
 
     def __init__(self, inner: Callable[[Scope, Receive, Send], Awaitable[None]]) -> None:
         self._inner = inner

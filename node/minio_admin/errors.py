@@ -17,16 +17,15 @@ _STATUS = {
     "XMinioAdminNoSuchPolicy": 404,
     "XMinioInvalidIAMCredentials": 404,
 }
-_DIRECTORY: tuple[tuple[tuple[type[iam.IamError], ...], str], ...] = (
-    ((iam.NoSuchUser,), "XMinioAdminNoSuchUser"),
-    ((iam.NoSuchGroup,), "XMinioAdminNoSuchGroup"),
-    ((iam.NoSuchPolicy,), "XMinioAdminNoSuchPolicy"),
-    ((iam.NoSuchAccessKey,), "XMinioInvalidIAMCredentials"),
-    ((iam.GroupInUse,), "XMinioAdminGroupNotEmpty"),
-    ((iam.PolicyInUse,), "XMinioIAMPolicyInUse"),
-    ((iam.MalformedPolicy,), "XMinioMalformedIAMPolicy"),
-    ((iam.DirectoryError,), "XMinioAdminInvalidArgument"),
-)
+_DIRECTORY: dict[type[BaseException], str] = {
+    iam.NoSuchUser: "XMinioAdminNoSuchUser",
+    iam.NoSuchGroup: "XMinioAdminNoSuchGroup",
+    iam.NoSuchPolicy: "XMinioAdminNoSuchPolicy",
+    iam.NoSuchAccessKey: "XMinioInvalidIAMCredentials",
+    iam.GroupInUse: "XMinioAdminGroupNotEmpty",
+    iam.PolicyInUse: "XMinioIAMPolicyInUse",
+    iam.MalformedPolicy: "XMinioMalformedIAMPolicy",
+}
 # Some clients match these messages.
 _MESSAGES = {
     "XMinioAdminNoSuchUser": "The specified user does not exist.",
@@ -36,10 +35,10 @@ _MESSAGES = {
 
 
 def translate(error: BaseException) -> ErrorResponse:
-    for kinds, code in _DIRECTORY:
-        if isinstance(error, kinds):
-            message = _MESSAGES.get(code, str(error))
-            return ErrorResponse(code=code, status=_STATUS.get(code, 400), message=message)
+    if isinstance(error, iam.DirectoryError | iam.MalformedPolicy):
+        code = _DIRECTORY.get(type(error), "XMinioAdminInvalidArgument")
+        message = _MESSAGES.get(code, str(error))
+        return ErrorResponse(code=code, status=_STATUS.get(code, 400), message=message)
     if isinstance(error, ClientError) and (
         error.code in _STATUS or error.code not in s3.known_codes()
     ):

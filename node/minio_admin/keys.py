@@ -9,17 +9,13 @@ from typing import Any
 import msgspec
 
 from iam import directory as ops
-from iam.errors import NoSuchAccessKey, NoSuchUser
+from iam.canonical import iso_date
+from iam.errors import NoSuchAccessKey
 from iam.foreign_policies import inherits, is_empty, shown
 from iam.model import AccessKey, Directory, Holder, KeyStatus, PrincipalKind, User
+from node.iam_api.local_client import AuthorizedDirectory
 from node.minio_admin.policies import to_minio_document, to_stored_document
-from node.minio_admin.types import (
-    AuthorizedDirectory,
-    MinioAdminRequest,
-    Refused,
-    format_time,
-    invalid_argument,
-)
+from node.minio_admin.types import MinioAdminRequest, Refused, invalid_argument
 
 _STATUS = {"on": KeyStatus.ACTIVE, "off": KeyStatus.INACTIVE}
 
@@ -81,7 +77,7 @@ async def add(call: MinioAdminRequest) -> Any:
         "credentials": {
             "accessKey": key.id,
             "secretKey": key.secret,
-            "expiration": format_time(key.expires_s),
+            "expiration": iso_date(key.expires_s),
         }
     }
 
@@ -93,7 +89,7 @@ async def update(call: MinioAdminRequest) -> None:
     allowed, owner, _ = await _authorized_key(call, "iam:UpdateAccessKey")
     if wanted.new_secret_key or wanted.new_policy:
         for action in ("iam:CreateAccessKey", "iam:DeleteAccessKey"):  # equivalent to a new key
-            allowed.need(action, UserName=owner.name)
+            allowed.require(action, UserName=owner.name)
     change: dict[str, Any] = {
         "secret": wanted.new_secret_key,
         "status": _STATUS.get(wanted.new_status),
@@ -153,7 +149,7 @@ def _shown(owner: User, key: AccessKey) -> dict[str, Any]:
         "accessKey": key.id,
         "name": key.title,
         "description": key.description,
-        "expiration": format_time(key.expires_s),
+        "expiration": iso_date(key.expires_s),
     }
 
 
@@ -162,12 +158,9 @@ def _listed(user: User) -> list[dict[str, Any]]:
 
 
 async def list_keys(call: MinioAdminRequest) -> Any:
-    """Lists the access keys of one user."""
     name = call.get("user") or _calling_user(call)
     allowed = await call.identities("iam:ListAccessKeys", UserName=name)
-    user = allowed.directory.user_index.get(name)
-    if user is None:
-        raise NoSuchUser(name)
+    user = ops.get_user(allowed.directory, name)
     return {"accounts": _listed(user)}
 
 
@@ -184,9 +177,7 @@ async def list_keys_bulk(call: MinioAdminRequest) -> Any:
     for name in allowed.directory.user_index if all_users else wanted:
         if not allowed.may("iam:ListAccessKeys", UserName=name):
             continue
-        user = allowed.directory.user_index.get(name)
-        if user is None:
-            raise NoSuchUser(name)
+        user = ops.get_user(allowed.directory, name)
         found[name] = {"serviceAccounts": _listed(user) if shows else [], "stsKeys": []}
     return found
 
@@ -199,7 +190,7 @@ async def get_key(call: MinioAdminRequest) -> Any:
     return {
         **_shown(owner, key),
         # In a list, clients read 1970 as "never". Here they would show it as a date.
-        "expiration": format_time(key.expires_s) if key.expires_s else None,
+        "expiration": iso_date(key.expires_s) if key.expires_s else None,
         "AccessKey": key.id,
         "policy": policy,
         "userType": "Service Account",

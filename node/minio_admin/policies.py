@@ -7,12 +7,13 @@ from typing import Any
 import msgspec
 
 from iam import policies as ops
+from iam.canonical import iso_date
 from iam.directory import holder_of
 from iam.errors import MalformedPolicy, NoSuchPolicy, PolicyExists
 from iam.foreign_policies import built_in_shown, shown, translated_text
 from iam.model import Directory, Holder, Policy
 from node.minio_admin import policy_names
-from node.minio_admin.types import MinioAdminRequest, Refused, format_time, invalid_argument
+from node.minio_admin.types import MinioAdminRequest, Refused, invalid_argument
 
 
 class _Association(msgspec.Struct):
@@ -33,7 +34,6 @@ def to_stored_document(source: bytes) -> str:
 
 
 def to_minio_document(policy: Policy) -> str:
-    """Returns the policy's document in MinIO's dialect."""
     return built_in_shown(policy.document) if policy.built_in else shown(policy.document)
 
 
@@ -59,7 +59,7 @@ async def get_policy(call: MinioAdminRequest) -> Any:
     if call.get("v") != "2":
         return document
     dates = {"CreateDate": found.created_s, "UpdateDate": found.changed_s or found.created_s}
-    known = {member: format_time(seconds) for member, seconds in dates.items() if seconds}
+    known = {member: iso_date(seconds) for member, seconds in dates.items() if seconds}
     return {"PolicyName": name, "Policy": document, **known}
 
 
@@ -125,7 +125,7 @@ async def _change(call: MinioAdminRequest, *, attaches: bool) -> Any:
     now_s = call.services.clock.now()
     return {
         member: [policy_names.to_minio(name) for name in changed],
-        "updatedAt": format_time(now_s),
+        "updatedAt": iso_date(now_s),
     }
 
 
@@ -147,7 +147,7 @@ async def _associate(
     new, old = missing(allowed.directory), surplus(allowed.directory)
     for action, several in (("Attach", new), ("Detach", old)):
         for each in several:
-            allowed.need(f"iam:{action}{kind}Policy", PolicyName=each, **given)
+            allowed.require(f"iam:{action}{kind}Policy", PolicyName=each, **given)
 
     def modify(directory: Directory) -> Directory:
         for each in new:
@@ -188,7 +188,7 @@ async def entities(call: MinioAdminRequest) -> Any:
     }
     found = {policy_names.to_minio(name) for name in directory.policy_index}
     return {
-        "timestamp": format_time(call.services.clock.now()),
+        "timestamp": iso_date(call.services.clock.now()),
         "userMappings": [
             {"user": each.name, "policies": of(each), "memberOfMappings": groups_of[each.name]}
             for each in sees_users

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from iam.imports import SAME
 
-_MINIO_NAMES = {from_minio: to_minio for to_minio, from_minio in SAME.items()}
+_MINIO_NAMES = {ours: theirs for theirs, ours in SAME.items()}
 
 
 def from_minio(name: str) -> str:

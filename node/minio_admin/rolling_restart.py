@@ -8,19 +8,19 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import Any
 
 from node import limits
 from node.admin_api.interfaces import ClusterView
 from node.admin_api.models import NodeReadiness
 from node.errors import CodedError, HoldfastError
+from node.observe.log import Log
 from node.runtime.interfaces import Clock
 
 _REQUEST_TIMEOUT_S = 5.0
 
 
 class RollingRestart:
-    def __init__(self, view: ClusterView, clock: Clock, log: Any) -> None:
+    def __init__(self, view: ClusterView, clock: Clock, log: Log) -> None:
         self._view = view
         self._clock = clock
         self._log = log

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, TypeVar
 
 import msgspec
 
 from iam.errors import AuthError
-from iam.model import AccessKey, Directory
+from iam.model import Directory
+from node import limits
 from node.admin_api.interfaces import BucketAdmin, ClusterView
 from node.errors import CodedError
 from node.http.asgi import Scope
-from node.iam_api import local_client
-from node.iam_api.local_client import LocalIamClient
+from node.iam_api.local_client import AuthorizedDirectory, LocalIamClient
 from node.identity.callers import Caller
 from node.minio_admin.rolling_restart import RollingRestart
 from node.runtime.interfaces import Clock
@@ -43,29 +42,6 @@ class Services:
     @property
     def store(self) -> BucketAdmin:
         return self.get_store()
-
-
-class AuthorizedDirectory:
-    """The identities, available once one action has been authorized. Further actions are checked with `need`."""
-
-    def __init__(self, allowed: local_client.AuthorizedDirectory) -> None:
-        self._allowed = allowed
-        self.directory: Directory = allowed.directory
-        self.now_s = allowed.now_s
-        self.root_key = allowed.root_key
-
-    def need(self, action: str, **given: str) -> None:
-        if not self._allowed.may(action, **given):
-            raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
-
-    def may(self, action: str, **given: str) -> bool:
-        return self._allowed.may(action, **given)
-
-    def new_key(self, access_key: str, secret: str) -> AccessKey:
-        return self._allowed.new_key(access_key, secret)
-
-    async def change(self, modify: Callable[[Directory], Directory]) -> Directory:
-        return await self._allowed.change(modify)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -103,10 +79,8 @@ class MinioAdminRequest:
     ) -> AuthorizedDirectory:
         """Authorizes `action` and returns the identities. Raises AuthError. A callable `action` may update `given`."""
         authorizer, given = self.services.authorizer, named if given is None else given
-        return AuthorizedDirectory(
-            await authorizer.identities(
-                self.scope, self.caller, action, given, deadline=self.deadline
-            )
+        return await authorizer.identities(
+            self.scope, self.caller, action, given, deadline=self.deadline
         )
 
     def check(self, action: str) -> None:
@@ -115,14 +89,10 @@ class MinioAdminRequest:
             raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
 
 
-def format_time(seconds: float) -> str:
-    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-
-
 Handler = Callable[[MinioAdminRequest], Awaitable[Any]]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
 class Route:
     """One route of the API. `status` is the success status that clients expect.
 
@@ -130,7 +100,8 @@ class Route:
     """
 
     handler: Handler
+    _: KW_ONLY
     encrypted_request: bool = False
     encrypted_response: bool = False
     status: int = 200
-    max_bytes: int
+    max_bytes: int = limits.ADMIN_BODY_BYTES

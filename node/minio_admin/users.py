@@ -8,16 +8,11 @@ import msgspec
 
 from iam import directory as ops
 from iam import policies
-from iam.errors import NoSuchGroup, NoSuchUser
+from iam.canonical import iso_date
 from iam.model import Directory, User
+from node.iam_api.local_client import AuthorizedDirectory
 from node.minio_admin import policy_names
-from node.minio_admin.types import (
-    AuthorizedDirectory,
-    MinioAdminRequest,
-    Refused,
-    format_time,
-    invalid_argument,
-)
+from node.minio_admin.types import MinioAdminRequest, Refused, invalid_argument
 
 _ENABLED = {"": True, "enabled": True, "disabled": False}
 
@@ -48,7 +43,7 @@ def _shown(allowed: AuthorizedDirectory, user: User) -> dict[str, Any]:
         "policyName": policy_names.join_names(user.policies) if sees else "",
         "status": "enabled" if user.enabled else "disabled",
         "memberOf": [group.name for group in directory.groups_of.get(user.name, ())],
-        "updatedAt": format_time(user.created_s),
+        "updatedAt": iso_date(user.created_s),
     }
 
 
@@ -60,9 +55,7 @@ async def list_users(call: MinioAdminRequest) -> Any:
 async def get_user(call: MinioAdminRequest) -> Any:
     name = call["accessKey"]
     allowed = await call.identities("iam:GetUser", UserName=name)
-    user = allowed.directory.user_index.get(name)
-    if user is None:
-        raise NoSuchUser(name)
+    user = ops.get_user(allowed.directory, name)
     return _shown(allowed, user)
 
 
@@ -79,12 +72,12 @@ async def put(call: MinioAdminRequest) -> None:
         raise invalid_argument("a new user needs a secret key")
     key = allowed.new_key(name, wanted.secret_key)
     if wanted.secret_key:
-        allowed.need("iam:CreateAccessKey", UserName=name)
+        allowed.require("iam:CreateAccessKey", UserName=name)
         if before is not None:
-            allowed.need("iam:DeleteAccessKey", UserName=name)
+            allowed.require("iam:DeleteAccessKey", UserName=name)
     attached = policy_names.split_names(wanted.policy)
     for policy in attached:
-        allowed.need("iam:AttachUserPolicy", UserName=name, PolicyName=policy)
+        allowed.require("iam:AttachUserPolicy", UserName=name, PolicyName=policy)
 
     def modify(directory: Directory) -> Directory:
         if before is None:
@@ -127,16 +120,14 @@ async def groups(call: MinioAdminRequest) -> Any:
 async def group(call: MinioAdminRequest) -> Any:
     name = call["group"]
     allowed = await call.identities("iam:GetGroup", GroupName=name)
-    found = allowed.directory.group_index.get(name)
-    if found is None:
-        raise NoSuchGroup(name)
+    found = ops.get_group(allowed.directory, name)
     sees = allowed.may("iam:ListAttachedGroupPolicies", GroupName=name)
     return {
         "name": name,
         "status": "enabled",
         "members": found.members,
         "policy": policy_names.join_names(found.policies) if sees else "",
-        "updatedAt": format_time(found.created_s),
+        "updatedAt": iso_date(found.created_s),
     }
 
 
@@ -152,11 +143,11 @@ async def change_members(call: MinioAdminRequest) -> None:
         GroupName=name,
     )
     if members:
-        allowed.need("iam:AddUserToGroup", GroupName=name)
+        allowed.require("iam:AddUserToGroup", GroupName=name)
 
     def add(directory: Directory) -> Directory:
         if name not in directory.group_index:
-            allowed.need("iam:CreateGroup", GroupName=name)
+            allowed.require("iam:CreateGroup", GroupName=name)
             directory = ops.add_group(directory, name, now_s=allowed.now_s)
         for member in members:
             directory = ops.add_member(directory, name, member)
@@ -183,7 +174,6 @@ async def set_group_status(call: MinioAdminRequest) -> None:
     """Accepts "enabled" for an existing group. Groups cannot be disabled."""
     name, enabled = call["group"], _enabled(call["status"])
     allowed = await call.identities("iam:GetGroup", GroupName=name)
-    if name not in allowed.directory.group_index:
-        raise NoSuchGroup(name)
+    ops.get_group(allowed.directory, name)
     if not enabled:
         raise Refused("NotImplemented", "groups cannot be disabled; detach their policies instead")

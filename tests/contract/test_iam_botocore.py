@@ -243,6 +243,10 @@ def test_group_policies_apply_to_members(world: S3TestServer, iam: Any) -> None:
     )
     iam.remove_user_from_group(GroupName="readers", UserName="bob")
     iam.delete_group(GroupName="readers")
+    iam.create_user(UserName="not-bob")
+    foreign = {"UserName": "not-bob", "AccessKeyId": key["AccessKeyId"]}
+    assert error_of(iam.delete_access_key, **foreign) == ("NoSuchEntity", 404)
+    iam.delete_user(UserName="not-bob")
     iam.delete_access_key(UserName="bob", AccessKeyId=key["AccessKeyId"])
     iam.delete_user(UserName="bob")
 

@@ -20,6 +20,7 @@ from tests.fakes.invalid_requests import (
     odd_paths,
 )
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, FakeSettings, S3TestServer, listening
+from tests.unit.identity_cluster import create_user
 
 
 @pytest.fixture
@@ -27,7 +28,7 @@ def world() -> Iterator[S3TestServer]:
     settings = FakeSettings(website_domain="web.s3.test", replication_targets={"default": ""})
     with listening(S3TestServer(settings)) as found:
         # The valid bucket policy and inventory configuration refer to this user and this key.
-        found.in_loop(found.identity.changes.create_user("x", deadline=found.deadline()))
+        found.in_loop(create_user(found.identity, "x", deadline=found.deadline()))
         found.in_loop(found.identity.changes.create_master_key("k", deadline=found.deadline()))
         yield found
 

@@ -25,17 +25,16 @@ from tests.crash.scenario import (
     observe_object,
 )
 from tests.crash.world import COORDINATOR, OTHER, CrashCluster, retrying
+from tests.unit.identity_cluster import create_user
 
 
 async def _users(world: CrashCluster) -> None:
-    await world.on(
-        1, lambda o, d: world.node(1).engine.identity.changes.create_user("first", deadline=d)
-    )
+    await world.on(1, lambda o, d: create_user(world.node(1).engine.identity, "first", deadline=d))
 
 
 async def _create_user(world: CrashCluster) -> None:
     identity = world.node(COORDINATOR).engine.identity
-    await world.on(COORDINATOR, lambda o, d: identity.changes.create_user("second", deadline=d))
+    await world.on(COORDINATOR, lambda o, d: create_user(identity, "second", deadline=d))
 
 
 async def _users_seen(world: CrashCluster, at: int) -> Hashable:

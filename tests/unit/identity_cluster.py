@@ -5,7 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import Any
 
+from iam import directory as ops
+from iam.model import ACCOUNT_ID, Directory
 from iam.sigv4 import RequestParts, sign_headers
 from node.buckets.system_documents import Document, DocumentConflict
 from node.errors import HoldfastError, QuorumLost
@@ -21,6 +24,23 @@ ROOT_USER, ROOT_PASSWORD, REGION = "root-user", "root-password", "us-east-1"
 CLUSTER_ID = b"cluster-id-0123"
 KEKS = KeyEncryptionKeys(own=(b"k" * 32,))  # deriving a real key takes 0.2 s
 NOW_S = 1_700_000_000.0
+
+
+async def change(
+    identity: Identity,
+    operation: Callable[..., Directory],
+    *args: Any,
+    deadline: float,
+    **named: Any,
+) -> None:
+    """Commits an operation of the `iam` library to the default account, as the APIs do."""
+    await identity.changes.change_within(
+        ACCOUNT_ID, lambda directory: operation(directory, *args, **named), deadline=deadline
+    )
+
+
+async def create_user(identity: Identity, name: str, *, deadline: float) -> None:
+    await change(identity, ops.add_user, name, now_s=NOW_S, deadline=deadline)
 
 
 class MemoryDocumentStore:
@@ -192,8 +212,9 @@ class IdentityCluster:
     async def new_key(self, user: str, number: int = 1) -> tuple[str, str]:
         """Creates a user with an access key, and returns the key id and secret."""
         identity = self.identity(number)
-        await identity.changes.create_user(user, deadline=self.by(5))
-        key = await identity.changes.create_access_key(user, deadline=self.by(5))
+        key = identity.changes.new_key()
+        await change(identity, ops.add_user, user, now_s=self.clock.now(), deadline=self.by(5))
+        await change(identity, ops.add_access_key, user, key, deadline=self.by(5))
         return key.id, key.secret
 
     def request(self, access_key: str, secret: str, method: str = "GET") -> RequestParts:

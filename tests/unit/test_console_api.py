@@ -13,6 +13,8 @@ from dataclasses import replace
 import httpx
 import pytest
 
+from iam import directory as ops
+from iam import policies
 from node import limits
 from node.admin_api import models
 from node.console.middleware import guard_policy_name
@@ -20,7 +22,7 @@ from node.errors import QuorumLost
 from node.guard.policy import ADMIN
 from tests.fakes.console_server import Console, one_node_offline
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.identity_cluster import ROOT_PASSWORD, ROOT_USER
+from tests.unit.identity_cluster import ROOT_PASSWORD, ROOT_USER, change
 from tests.unit.identity_cluster import IdentityCluster as Identities
 
 ADMIN_V1 = "/admin/v1"
@@ -36,7 +38,9 @@ async def _user(console: Console, name: str, policy: str = "") -> tuple[str, str
     key = await console.identities.new_key(name)
     if policy:
         deadline = console.identities.by(5)
-        await console.identities.identity().changes.attach(policy, name, deadline=deadline)
+        await change(
+            console.identities.identity(), policies.attach, policy, user=name, deadline=deadline
+        )
     return key
 
 
@@ -122,7 +126,9 @@ async def test_disabling_a_user_ends_their_session(console: Console) -> None:
     client = await console.logged_in(access_key, secret)
     assert (await client.get("/api/buckets")).status_code == 200
     deadline = console.identities.by(5)
-    await console.identities.identity(3).changes.set_user_enabled("ann", False, deadline=deadline)
+    await change(
+        console.identities.identity(3), ops.set_user_enabled, "ann", False, deadline=deadline
+    )
     assert _code(await client.get("/api/buckets")) == (401, "NotLoggedIn")
 
 

@@ -13,8 +13,10 @@ import httpx
 import pytest
 from fastapi.routing import APIRoute
 
+from iam import policies
 from node.admin_api import interfaces
 from tests.fakes.console_server import Console
+from tests.unit.identity_cluster import change
 
 ADMIN_V1 = "/admin/v1"
 ALL = "arn:aws:s3:::"
@@ -91,10 +93,10 @@ async def user(console: Console, name: str, *statements: dict[str, Any]) -> http
     """Returns a logged-in client of a new user whose policy has these statements."""
     key = await console.identities.new_key(name)
     if statements:
-        changes, deadline = console.identities.identity().changes, console.identities.by(5)
+        identity, deadline = console.identities.identity(), console.identities.by(5)
         text = json.dumps({"Version": "2012-10-17", "Statement": statements})
-        await changes.put_policy(f"for-{name}", text, deadline=deadline)
-        await changes.attach(f"for-{name}", name, deadline=deadline)
+        await change(identity, policies.put_policy, f"for-{name}", text, deadline=deadline)
+        await change(identity, policies.attach, f"for-{name}", user=name, deadline=deadline)
     return await console.logged_in(*key)
 
 
@@ -116,7 +118,7 @@ async def console() -> Console:
 # ---- every route ----------------------------------------------------------------------------------------
 async def test_user_without_permissions_is_denied_on_every_route(console: Console) -> None:
     guest = await user(console, "guest")
-    before = console.identities.identity().version
+    before = console.identities.identity().replica.known
     found = set(routes(console.app))
     assert len(found) > 50 and found >= FOR_ALL | OPEN
     for method, path in sorted(found - OPEN):
@@ -130,7 +132,7 @@ async def test_user_without_permissions_is_denied_on_every_route(console: Consol
         answer = await guest.request(**request_for(method, path))
         assert answer.status_code == 403, (method, path, answer.text)
         assert "ann" not in answer.text.replace("/ann", "")
-    assert console.identities.identity().version == before and not console.view.asked
+    assert console.identities.identity().replica.known == before and not console.view.asked
     store = console.store
     assert [each.name for each in await store.list_buckets(deadline=1e9)] == ["photos"]
     assert (await store.head("photos", "a", deadline=1e9)).size == 1 and not store.calls["resync"]
@@ -165,7 +167,7 @@ async def test_user_without_iam_permissions_cannot_escalate(
     console: Console, statements: list[dict[str, Any]]
 ) -> None:
     client = await user(console, "power", *statements)
-    before = console.identities.identity().version
+    before = console.identities.identity().replica.known
     for method, path, body in (
         ("PUT", "/users/power/policies/AdministratorAccess", None),
         ("DELETE", "/users/power/policies/for-power", None),
@@ -179,7 +181,7 @@ async def test_user_without_iam_permissions_cannot_escalate(
         answer = await client.request(method, ADMIN_V1 + path, json=body)
         assert answer.status_code == 403, (method, path, answer.text)
     assert (await client.get("/users")).status_code == 403
-    assert console.identities.identity().version == before
+    assert console.identities.identity().replica.known == before
 
 
 async def test_permission_on_one_user_applies_only_to_that_user(console: Console) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 import msgspec
 import pytest
 
+from iam import directory as ops
 from iam.errors import AuthError, SealBroken
 from iam.model import Directory, KeyStatus
 from node import limits
@@ -15,7 +16,7 @@ from node.buckets.system_documents import Document
 from node.errors import Unavailable
 from node.identity.directory_encryption import DOCUMENT, DirectoryCipher, KeyEncryptionKeys
 from tests.fakes.virtual_time import SeededRng, run_virtual
-from tests.unit.identity_cluster import CLUSTER_ID, KEKS, IdentityCluster
+from tests.unit.identity_cluster import CLUSTER_ID, KEKS, IdentityCluster, change
 
 
 def run_scenario(scenario: Callable[[IdentityCluster], Awaitable[None]]) -> None:
@@ -57,7 +58,9 @@ def test_users_authenticate_after_a_start_without_quorum() -> None:
             world.identity(number).start()
             await asyncio.sleep(0.5)
             assert await _name(world, key, number) == "ann"
-            assert world.identity(number).ready and world.identity(number).version == 2
+            assert (
+                world.identity(number).ready and world.identity(number).replica.known.version == 2
+            )
             assert world.node(number).seen.version == 2
         with pytest.raises(Unavailable):  # the key may exist elsewhere, so it is not denied
             await _name(world, ("HFUNKNOWN", "x" * 20))
@@ -81,8 +84,8 @@ def test_quorum_read_takes_precedence_over_the_local_copy() -> None:
         key = await _with_users(world)
         other = world.identity(2)
         world.offline = {world.names[0]}
-        await other.changes.set_access_key_status(
-            "ann", key[0], KeyStatus.INACTIVE, deadline=world.by(5)
+        await change(
+            other, ops.set_access_key_status, key[0], KeyStatus.INACTIVE, deadline=world.by(5)
         )
         world.store.delay_s = 1.0
         world.identity().start()
@@ -114,12 +117,12 @@ def test_older_quorum_version_replaces_a_newer_copy() -> None:
         world.store.reachable = False
         world.identity().start()
         await asyncio.sleep(3)
-        assert world.identity().version == 2 and world.node(1).published == 2
+        assert world.identity().replica.known.version == 2 and world.node(1).published == 2
         stored = world.store.documents[DOCUMENT]
         world.store.documents[DOCUMENT] = Document(stored.data, 1, 0)
         world.store.reachable = True
         await asyncio.sleep(3)
-        assert world.identity().version == 1 and world.node(1).published == 1
+        assert world.identity().replica.known.version == 1 and world.node(1).published == 1
 
     run_scenario(scenario)
 

@@ -7,11 +7,12 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+from iam import directory as ops
 from node.errors import QuorumLost
 from node.identity.key_usage import KeyUse
 from node.limits import KEY_USE_RECORD_INTERVAL_S, KEY_USE_RESOLUTION_S
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.identity_cluster import REGION, ROOT_PASSWORD, ROOT_USER, IdentityCluster
+from tests.unit.identity_cluster import REGION, ROOT_PASSWORD, ROOT_USER, IdentityCluster, change
 
 USES = "config/iam/uses"
 
@@ -96,7 +97,7 @@ def test_deleted_keys_are_dropped_and_root_is_not_tracked() -> None:
         key, other = await world.new_key("anna"), await world.new_key("otto")
         await use(world, key)
         await store(world, 1)
-        await world.identity().changes.delete_user("anna", deadline=world.by(5))
+        await change(world.identity(), ops.remove_user, "anna", deadline=world.by(5))
         await use(world, other)
         await store(world, 1)
         assert set(await world.identity(2).uses.known(deadline=world.by(5))) == {other[0]}

@@ -8,6 +8,8 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+from iam import directory as ops
+from iam import policies
 from iam.errors import AccessKeyExists, AuthError, LimitExceeded, NoSuchAccessKey, UserExists
 from iam.model import KeyStatus
 from iam.sigv4 import RequestParts
@@ -17,7 +19,14 @@ from node.identity.directory_encryption import DOCUMENT, KeyEncryptionKeys
 from node.identity.replica import IdentityUnreadable
 from node.identity.service import Caller
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.identity_cluster import KEKS, ROOT_PASSWORD, ROOT_USER, IdentityCluster
+from tests.unit.identity_cluster import (
+    KEKS,
+    ROOT_PASSWORD,
+    ROOT_USER,
+    IdentityCluster,
+    change,
+    create_user,
+)
 
 ARN = "arn:aws:s3:::bucket/key"
 READ_ONLY = json.dumps(
@@ -53,7 +62,7 @@ def test_root_authenticates_without_the_store() -> None:
         world.store.reachable = False
         caller = await _caller(world, (ROOT_USER, ROOT_PASSWORD))
         assert caller.is_root and caller.name == ROOT_USER and not caller.anonymous
-        world.identity().authorize(caller, "admin:Anything", "*", {})
+        assert world.identity().allows(caller, "admin:Anything", "*", {})
         wrong = world.request(ROOT_USER, "another-password")
         attempt = world.identity().authenticate(wrong, deadline=world.by(5))
         assert await _code(attempt) == "SignatureDoesNotMatch"
@@ -108,14 +117,12 @@ def test_unknown_key_wrong_secret_and_denial_have_distinct_codes() -> None:
         assert await _code(ask(world.request("HFUNKNOWN", secret))) == "InvalidAccessKeyId"
         assert await _code(ask(world.request(access_key, secret[::-1]))) == "SignatureDoesNotMatch"
         caller = await _caller(world, (access_key, secret), 2)
-        with pytest.raises(AuthError, match="AccessDenied"):
-            identity.authorize(caller, "s3:GetObject", ARN, {})
+        assert not identity.allows(caller, "s3:GetObject", ARN, {})
         unsigned = await identity.authenticate(
             RequestParts("GET", b"/bucket/key", b"", [(b"host", b"h")]), deadline=world.by(1)
         )
         assert unsigned.caller.anonymous and unsigned.verification is None
-        with pytest.raises(AuthError, match="AccessDenied"):
-            identity.authorize(unsigned.caller, "s3:GetObject", ARN, {})
+        assert not identity.allows(unsigned.caller, "s3:GetObject", ARN, {})
 
     run_scenario(scenario)
 
@@ -136,12 +143,14 @@ def test_a_session_token_is_refused_rather_than_ignored() -> None:
 def test_attach_and_detach_take_effect_on_every_node() -> None:
     async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
-        await world.identity(1).changes.put_policy("reads", READ_ONLY, deadline=world.by(5))
-        await world.identity(3).changes.attach("reads", "ann", deadline=world.by(5))
+        await change(
+            world.identity(1), policies.put_policy, "reads", READ_ONLY, deadline=world.by(5)
+        )
+        await change(world.identity(3), policies.attach, "reads", user="ann", deadline=world.by(5))
         caller = await _caller(world, key, 2)
-        world.identity(2).authorize(caller, "s3:GetObject", ARN, {})
+        assert world.identity(2).allows(caller, "s3:GetObject", ARN, {})
         assert not world.identity(2).allows(caller, "s3:PutObject", ARN, {})
-        await world.identity(4).changes.detach("reads", "ann", deadline=world.by(5))
+        await change(world.identity(4), policies.detach, "reads", user="ann", deadline=world.by(5))
         await _caller(world, key, 2)
         assert not world.identity(2).allows(caller, "s3:GetObject", ARN, {})
 
@@ -151,18 +160,27 @@ def test_attach_and_detach_take_effect_on_every_node() -> None:
 def test_inactive_or_deleted_key_is_rejected_on_every_node() -> None:
     async def scenario(world: IdentityCluster) -> None:
         key = await world.new_key("ann")
-        other = await world.identity(1).changes.create_access_key("ann", deadline=world.by(5))
-        await world.identity(1).changes.set_access_key_status(
-            "ann", key[0], KeyStatus.INACTIVE, deadline=world.by(5)
+        other = world.identity(1).changes.new_key()
+        await change(world.identity(1), ops.add_access_key, "ann", other, deadline=world.by(5))
+        await change(
+            world.identity(1),
+            ops.set_access_key_status,
+            key[0],
+            KeyStatus.INACTIVE,
+            deadline=world.by(5),
         )
-        await world.identity(1).changes.delete_access_key("ann", other.id, deadline=world.by(5))
+        await change(world.identity(1), ops.remove_access_key, other.id, deadline=world.by(5))
         for each in (key, (other.id, other.secret)):
             assert await _code(_caller(world, each, 3)) == "InvalidAccessKeyId"
-        await world.identity(1).changes.set_access_key_status(
-            "ann", key[0], KeyStatus.ACTIVE, deadline=world.by(5)
+        await change(
+            world.identity(1),
+            ops.set_access_key_status,
+            key[0],
+            KeyStatus.ACTIVE,
+            deadline=world.by(5),
         )
         assert (await _caller(world, key, 3)).name == "ann"
-        await world.identity(1).changes.set_user_enabled("ann", False, deadline=world.by(5))
+        await change(world.identity(1), ops.set_user_enabled, "ann", False, deadline=world.by(5))
         assert await _code(_caller(world, key, 3)) == "InvalidAccessKeyId"
 
     run_scenario(scenario)
@@ -171,17 +189,13 @@ def test_inactive_or_deleted_key_is_rejected_on_every_node() -> None:
 def test_directory_errors_are_propagated() -> None:
     async def scenario(world: IdentityCluster) -> None:
         identity = world.identity()
-        await identity.changes.create_user("ann", deadline=world.by(5))
+        await create_user(identity, "ann", deadline=world.by(5))
         with pytest.raises(UserExists):
-            await identity.changes.create_user("ann", deadline=world.by(5))
+            await create_user(identity, "ann", deadline=world.by(5))
         with pytest.raises(AccessKeyExists):
-            await identity.changes.create_access_key(
-                "ann", access_key=ROOT_USER, secret="12345678", deadline=world.by(5)
-            )
-        await identity.changes.create_user("bob", deadline=world.by(5))
-        key = await identity.changes.create_access_key("ann", deadline=world.by(5))
+            identity.changes.new_key(ROOT_USER, "12345678")
         with pytest.raises(NoSuchAccessKey):
-            await identity.changes.delete_access_key("bob", key.id, deadline=world.by(5))
+            await change(identity, ops.remove_access_key, "HFUNKNOWN", deadline=world.by(5))
 
     run_scenario(scenario)
 
@@ -192,7 +206,7 @@ def test_document_size_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(world: IdentityCluster) -> None:
         with pytest.raises(LimitExceeded):
             for number in range(20):
-                await world.identity().changes.create_user(f"user{number}", deadline=world.by(5))
+                await create_user(world.identity(), f"user{number}", deadline=world.by(5))
 
     run_scenario(scenario)
 
@@ -201,7 +215,7 @@ def test_document_size_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_concurrent_changes_are_all_kept() -> None:
     async def scenario(world: IdentityCluster) -> None:
         async def add(number: int, name: str) -> None:
-            await world.identity(number).changes.create_user(name, deadline=world.by(9))
+            await create_user(world.identity(number), name, deadline=world.by(9))
 
         names = [f"user{number}" for number in range(8)]
         await asyncio.gather(*(add(1 + i % 2, name) for i, name in enumerate(names)))
@@ -214,10 +228,10 @@ def test_concurrent_changes_are_all_kept() -> None:
 def test_many_concurrent_changes_on_all_nodes_succeed() -> None:
     async def scenario(world: IdentityCluster) -> None:
         names = [f"user{number}" for number in range(40)]
-        changes = [world.identity(1 + i % 4).changes for i in range(len(names))]
+        nodes = [world.identity(1 + i % 4) for i in range(len(names))]
         until = world.by(10)
         await asyncio.gather(
-            *(c.create_user(name, deadline=until) for c, name in zip(changes, names, strict=True))
+            *(create_user(n, name, deadline=until) for n, name in zip(nodes, names, strict=True))
         )
         directory = await world.identity(3).directory(deadline=world.by(5))
         assert {user.name for user in directory.users} == set(names)
@@ -227,7 +241,7 @@ def test_many_concurrent_changes_on_all_nodes_succeed() -> None:
 
 def test_endless_write_conflicts_end_as_unavailable() -> None:
     async def scenario(world: IdentityCluster) -> None:
-        await world.identity(1).changes.create_user("ann", deadline=world.by(5))
+        await create_user(world.identity(1), "ann", deadline=world.by(5))
         store = world.store
         found = store.documents[DOCUMENT]
 
@@ -237,7 +251,7 @@ def test_endless_write_conflicts_end_as_unavailable() -> None:
 
         store.before_write = overtake
         with pytest.raises(Unavailable):
-            await world.identity(1).changes.create_user("bob", deadline=world.by(9))
+            await create_user(world.identity(1), "bob", deadline=world.by(9))
 
     run_scenario(scenario)
 
@@ -245,11 +259,11 @@ def test_endless_write_conflicts_end_as_unavailable() -> None:
 def test_a_change_is_acknowledged_by_a_majority_of_nodes() -> None:
     async def scenario(world: IdentityCluster) -> None:
         world.unnotified = {world.names[3]}
-        await world.identity(1).changes.create_user("ann", deadline=world.by(5))
+        await create_user(world.identity(1), "ann", deadline=world.by(5))
         assert world.node(3).replica.known is not None and world.node(4).replica.known is None
         world.unnotified = set(world.names[2:])
         with pytest.raises(OutcomeUnknown, match="2 nodes"):
-            await world.identity(1).changes.create_user("bob", deadline=world.by(5))
+            await create_user(world.identity(1), "bob", deadline=world.by(5))
 
     run_scenario(scenario)
 
@@ -268,7 +282,7 @@ def test_a_node_that_missed_a_change_reads_before_it_authorises() -> None:
         key = await world.new_key("ann")
         await _caller(world, key, 4)
         world.unnotified = {world.names[3]}
-        await world.identity(1).changes.set_user_enabled("ann", False, deadline=world.by(5))
+        await change(world.identity(1), ops.set_user_enabled, "ann", False, deadline=world.by(5))
         assert await _code(_caller(world, key, 4)) == "InvalidAccessKeyId"
 
     run_scenario(scenario)
@@ -279,7 +293,7 @@ def test_a_lagging_node_that_cannot_read_is_unavailable_and_never_denies() -> No
         key = await world.new_key("ann")
         await _caller(world, key, 4)
         world.unnotified = {world.names[3]}
-        await world.identity(1).changes.create_user("bob", deadline=world.by(5))
+        await create_user(world.identity(1), "bob", deadline=world.by(5))
         world.store.reachable = False
         with pytest.raises(QuorumLost):
             await _caller(world, key, 4)
@@ -317,7 +331,7 @@ def test_no_wait_is_longer_than_the_callers_deadline() -> None:
             await world.identity().credential("HFUNKNOWN", deadline=world.by(0.8))
         assert world.clock.monotonic() - begun == pytest.approx(0.8, abs=0.01)
         with pytest.raises(Unavailable):
-            await world.identity().changes.create_user("ann", deadline=world.by(60))
+            await create_user(world.identity(), "ann", deadline=world.by(60))
         assert world.clock.monotonic() - begun <= 12  # ten seconds in total, whatever the deadline
 
     run_scenario(scenario)
@@ -359,7 +373,7 @@ def test_refresh_picks_up_unannounced_changes() -> None:
         node.identity.start()
         await asyncio.sleep(1)
         world.offline = {world.names[3]}
-        await world.identity(1).changes.create_user("ann", deadline=world.by(5))
+        await create_user(world.identity(1), "ann", deadline=world.by(5))
         await asyncio.sleep(2 * limits.IDENTITY_REFRESH_INTERVAL_S)
         known = node.replica.known
         assert known is not None and "ann" in known.directory.user_index
@@ -418,7 +432,7 @@ def test_refresh_continues_if_rewrapping_fails(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def scenario(world: IdentityCluster) -> None:
-        await world.identity(2).changes.create_user("ann", deadline=world.by(5))
+        await create_user(world.identity(2), "ann", deadline=world.by(5))
         bound = limits.IDENTITY_DOCUMENT_BYTES
         full = len(world.store.documents[DOCUMENT].data)
         monkeypatch.setattr(limits, "IDENTITY_DOCUMENT_BYTES", full)
@@ -427,7 +441,7 @@ def test_refresh_continues_if_rewrapping_fails(
         await asyncio.sleep(5.0)
         monkeypatch.setattr(limits, "IDENTITY_DOCUMENT_BYTES", bound)
         world.unnotified = {node.name}
-        await world.identity(2).changes.create_user("bob", deadline=world.by(5))
+        await create_user(world.identity(2), "bob", deadline=world.by(5))
         await asyncio.sleep(5.0)
         assert node.replica.known is not None
         assert "bob" in node.replica.known.directory.user_index
@@ -467,7 +481,7 @@ def test_wrong_cluster_secret_is_503_with_a_remedy() -> None:
         with pytest.raises(IdentityUnreadable, match="HOLDFAST_CLUSTER_SECRET"):
             await wrong.identity.authenticate(world.request(*key), deadline=world.by(5))
         with pytest.raises(IdentityUnreadable):
-            await wrong.identity.changes.create_user("bob", deadline=world.by(5))
+            await create_user(wrong.identity, "bob", deadline=world.by(5))
         assert "HOLDFAST_CLUSTER_SECRET" in wrong.identity.problem
         parts = world.request(ROOT_USER, ROOT_PASSWORD)
         assert (await wrong.identity.authenticate(parts, deadline=world.by(5))).caller.is_root

@@ -19,7 +19,14 @@ from node.errors import Unavailable
 from node.identity.callers import Caller
 from node.identity.directory_encryption import KeyEncryptionKeys
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.identity_cluster import KEKS, REGION, ROOT_PASSWORD, ROOT_USER, IdentityCluster
+from tests.unit.identity_cluster import (
+    KEKS,
+    REGION,
+    ROOT_PASSWORD,
+    ROOT_USER,
+    IdentityCluster,
+    change,
+)
 
 TRUST = json.dumps({"Statement": {"Effect": "Allow", "Principal": "*", "Action": "sts:AssumeRole"}})
 
@@ -84,8 +91,12 @@ def test_session_ends_on_expiry_key_deactivation_or_root_password_change() -> No
         given = await session_of(world, key)
         root = await session_of(world, (ROOT_USER, ROOT_PASSWORD))
         assert (await caller_of(world, root, 2)).is_root
-        await world.identity(2).changes.set_access_key_status(
-            "ann", key[0], KeyStatus.INACTIVE, deadline=world.by(5)
+        await change(
+            world.identity(2),
+            ops.set_access_key_status,
+            key[0],
+            KeyStatus.INACTIVE,
+            deadline=world.by(5),
         )
         assert await code_of(caller_of(world, given, 1)) == "InvalidToken"
         world.restart(world.names[2])

@@ -10,7 +10,7 @@ import boto3
 import pytest
 from structlog.testing import capture_logs
 
-from iam import aliases
+from iam import aliases, policies
 from iam.actions import KNOWN, new_policy_warnings, text_warnings
 from iam.model import Directory
 from iam.policies import put_policy
@@ -21,7 +21,7 @@ from tests.fakes.s3_server import ROOT_SECRET as SECRET
 from tests.fakes.s3_server import S3TestServer as S3World
 from tests.fakes.s3_server import listening
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.identity_cluster import IdentityCluster
+from tests.unit.identity_cluster import IdentityCluster, change
 from tests.unit.test_cli import ROOT, Node, node, run
 
 assert node  # a fixture
@@ -77,11 +77,15 @@ def test_only_new_policies_cause_warnings() -> None:
 def test_identity_policy_warning_is_logged() -> None:
     async def scenario() -> None:
         world = IdentityCluster(1)
-        changes = world.identity(1).changes
+        identity = world.identity(1)
         with capture_logs() as logs:
-            await changes.put_policy("reads", policy("s3:GetObject"), deadline=world.by(5))
+            await change(
+                identity, policies.put_policy, "reads", policy("s3:GetObject"), deadline=world.by(5)
+            )
             assert not logs
-            await changes.put_policy("typo", policy("s3:GetObjekt"), deadline=world.by(5))
+            await change(
+                identity, policies.put_policy, "typo", policy("s3:GetObjekt"), deadline=world.by(5)
+            )
         (line,) = logs
         assert line["policy"] == "typo" and "did you mean s3:GetObject?" in line["doubts"][0]
 

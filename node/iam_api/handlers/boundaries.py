@@ -15,17 +15,12 @@ def requested_boundary(call: Call, directory: Directory) -> str:
     return policy_by_arn(directory, arn).name if arn else ""
 
 
-async def put(call: Call) -> None:
+async def set_boundary(call: Call) -> None:
+    """Sets the boundary, or removes it for the Delete actions, which have no PermissionsBoundary parameter."""
     await call.change(
         lambda directory: policies.set_boundary(
             directory, _bounded(call, directory), requested_boundary(call, directory)
         )
-    )
-
-
-async def delete(call: Call) -> None:
-    await call.change(
-        lambda directory: policies.set_boundary(directory, _bounded(call, directory), "")
     )
 
 

@@ -22,27 +22,23 @@ async def create(call: Call) -> Element:
 
 async def get(call: Call) -> Element:
     directory = call.identities
-    group = ops.holder_of(directory, group=call["GroupName"])
-    assert isinstance(group, Group)
+    group = ops.get_group(directory, call["GroupName"])
     found, rest = call.page(group.members, str)
     users = [responses.user(directory, directory.user_index[name]) for name in found]
     return {"Group": responses.group(directory, group), "Users": users, **rest}
 
 
 async def list_groups(call: Call) -> Element:
-    prefix = call.get("PathPrefix")
-    return _listed(
-        call, [group for group in call.identities.groups if group.path.startswith(prefix)]
-    )
+    return _listed(call, call.identities.groups)
 
 
 async def list_for_user(call: Call) -> Element:
-    ops.holder_of(call.identities, user=call["UserName"])
+    ops.get_user(call.identities, call["UserName"])
     return _listed(call, call.identities.groups_of.get(call["UserName"], ()))
 
 
-def _listed(call: Call, groups: list[Group] | tuple[Group, ...]) -> Element:
-    found, rest = call.page(groups, lambda group: group.name)
+def _listed(call: Call, groups: tuple[Group, ...]) -> Element:
+    found, rest = call.paginate_by_path(groups)
     return {"Groups": [responses.group(call.identities, group) for group in found], **rest}
 
 
@@ -63,13 +59,9 @@ async def update(call: Call) -> None:
     name = call["GroupName"]
 
     def change(directory: Directory) -> Directory:
-        path = ops.holder_of(directory, group=name).path
-        return ops.change_group(
-            directory,
-            name,
-            new=call.get("NewGroupName") or name,
-            path=call.get("NewPath") or path,
-        )
+        path = ops.get_group(directory, name).path
+        new = call.get("NewGroupName") or name
+        return ops.change_group(directory, name, new=new, path=call.get("NewPath") or path)
 
     await call.change(change)
 

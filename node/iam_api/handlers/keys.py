@@ -8,7 +8,7 @@ import msgspec
 
 from iam import directory as ops
 from iam.errors import NoSuchAccessKey
-from iam.model import AccessKey, Directory, KeyStatus, PrincipalKind, User
+from iam.model import AccessKey, Directory, KeyStatus, PrincipalKind
 from node.iam_api import responses
 from node.iam_api.responses import Element
 from node.iam_api.types import Call
@@ -38,9 +38,7 @@ async def list_keys(call: Call) -> Element:
         keys = call.directory.account_index[name].access_keys
     else:
         name = call.user_name
-        user = ops.holder_of(call.identities, user=name)
-        assert isinstance(user, User)
-        keys = user.access_keys
+        keys = ops.get_user(call.identities, name).access_keys
     found, rest = call.page(keys, lambda key: key.id)
     return {"AccessKeyMetadata": [_element(name, key) for key in found], **rest}
 
@@ -110,8 +108,6 @@ def _element(user: str, key: AccessKey) -> Element:
 
 def _owned(directory: Directory, user: str, key: str) -> str:
     """Returns the key's id. Raises NoSuchAccessKey unless it belongs to the user."""
-    ops.holder_of(directory, user=user)
-    found = directory.key_index.get(key)
-    if found is None or found[0].name != user:
+    if all(each.id != key for each in ops.get_user(directory, user).access_keys):
         raise NoSuchAccessKey(key)
     return key

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+from collections.abc import Callable
 
 from iam import mfa
 from iam.errors import NoSuchMfaDevice, WrongCode
@@ -46,26 +47,18 @@ async def delete(call: Call) -> None:
     await call.change(lambda directory: mfa.remove_device(directory, name))
 
 
-def _codes(call: Call) -> tuple[str, str]:
-    return call["AuthenticationCode1"], call["AuthenticationCode2"]
+async def _submit_codes(call: Call, operation: Callable[..., Directory]) -> None:
+    name, user = device_name(call), call["UserName"]
+    codes = call["AuthenticationCode1"], call["AuthenticationCode2"]
+    await call.change(lambda directory: operation(directory, name, user, codes, now_s=call.now_s))
 
 
 async def enable(call: Call) -> None:
-    name = device_name(call)
-    await call.change(
-        lambda directory: mfa.enable(
-            directory, name, call["UserName"], _codes(call), now_s=call.now_s
-        )
-    )
+    await _submit_codes(call, mfa.enable)
 
 
 async def resync(call: Call) -> None:
-    name = device_name(call)
-    await call.change(
-        lambda directory: mfa.resync(
-            directory, name, call["UserName"], _codes(call), now_s=call.now_s
-        )
-    )
+    await _submit_codes(call, mfa.resync)
 
 
 async def deactivate(call: Call) -> None:

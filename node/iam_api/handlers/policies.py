@@ -44,18 +44,16 @@ async def get(call: Call) -> Element:
 
 async def list_policies(call: Call) -> Element:
     directory, scope = call.identities, call.get("Scope", "All")
-    prefix = call.get("PathPrefix")
     listed = [
         policy
         for policy in directory.policy_index.values()
         if scope in ("All", "AWS" if policy.built_in else "Local")
-        and policy.path.startswith(prefix)
     ]
     usage = call.get("PolicyUsageFilter")
     if usage or call.get("OnlyAttached", False):
         used = {name for each in directory.holders for name in _used(each, usage)}
         listed = [policy for policy in listed if policy.name in used]
-    found, rest = call.page(listed, lambda policy: policy.name)
+    found, rest = call.paginate_by_path(listed)
     return {"Policies": [responses.policy(directory, policy) for policy in found], **rest}
 
 
@@ -169,31 +167,24 @@ async def list_versions(call: Call) -> Element:
 
 
 async def attach(call: Call) -> None:
-    await call.change(
-        lambda directory: policies.attach(
-            directory,
-            policy_by_arn(directory, call["PolicyArn"]).name,
-            **identity_lookup_kwargs(call),
-        )
-    )
+    await _change_attachment(call, policies.attach)
 
 
 async def detach(call: Call) -> None:
+    await _change_attachment(call, policies.detach)
+
+
+async def _change_attachment(call: Call, operation: Callable[..., Directory]) -> None:
+    arn, holder = call["PolicyArn"], identity_lookup_kwargs(call)
     await call.change(
-        lambda directory: policies.detach(
-            directory,
-            policy_by_arn(directory, call["PolicyArn"]).name,
-            **identity_lookup_kwargs(call),
-        )
+        lambda directory: operation(directory, policy_by_arn(directory, arn).name, **holder)
     )
 
 
 async def list_attached(call: Call) -> Element:
-    directory, prefix = call.identities, call.get("PathPrefix")
+    directory = call.identities
     held = [directory.policy_index[name] for name in find_identity(call, directory).policies]
-    found, rest = call.page(
-        (policy for policy in held if policy.path.startswith(prefix)), lambda policy: policy.name
-    )
+    found, rest = call.paginate_by_path(held)
     listed = [
         {"PolicyName": policy.name, "PolicyArn": responses.policy_arn(directory, policy)}
         for policy in found

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-import msgspec
+from collections.abc import Callable
+
+from msgspec.structs import replace
 
 from iam import accounts
 from iam.errors import NoSuchProvider
@@ -59,22 +61,20 @@ async def remove_client(call: Call) -> None:
 
 
 async def set_thumbprints(call: Call) -> None:
-    def change(directory: Directory) -> Directory:
-        provider = provider_by_arn(directory, call["OpenIDConnectProviderArn"])
-        new = msgspec.structs.replace(provider, thumbprints=call["ThumbprintList"])
-        return accounts.change_provider(directory, new)
-
-    await call.change(change)
+    await _update(call, lambda old: replace(old, thumbprints=call["ThumbprintList"]))
 
 
 async def _change_clients(call: Call, *, add: tuple[str, ...]) -> None:
-    def change(directory: Directory) -> Directory:
-        provider = provider_by_arn(directory, call["OpenIDConnectProviderArn"])
+    def change(provider: Provider) -> Provider:
         others = tuple(client for client in provider.clients if client != call["ClientID"])
-        new = msgspec.structs.replace(provider, clients=(*others, *add))
-        return accounts.change_provider(directory, new)
+        return replace(provider, clients=(*others, *add))
 
-    await call.change(change)
+    await _update(call, change)
+
+
+async def _update(call: Call, change: Callable[[Provider], Provider]) -> None:
+    arn = call["OpenIDConnectProviderArn"]
+    await call.change(lambda old: accounts.change_provider(old, change(provider_by_arn(old, arn))))
 
 
 async def delete(call: Call) -> None:

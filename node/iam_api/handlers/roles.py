@@ -13,12 +13,6 @@ from node.iam_api.responses import Element
 from node.iam_api.types import Call
 
 
-def require_role(directory: Directory, name: str) -> Role:
-    found = ops.holder_of(directory, role=name)
-    assert isinstance(found, Role)
-    return found
-
-
 async def create(call: Call) -> Element:
     role = Role(
         name=call["RoleName"],
@@ -38,7 +32,7 @@ async def create(call: Call) -> Element:
 
 
 def _element(call: Call, directory: Directory, name: str) -> Element:
-    return {"Role": responses.role(directory, require_role(directory, name), call.directory)}
+    return {"Role": responses.role(directory, ops.get_role(directory, name), call.directory)}
 
 
 async def get(call: Call) -> Element:
@@ -46,11 +40,7 @@ async def get(call: Call) -> Element:
 
 
 async def list_roles(call: Call) -> Element:
-    prefix = call.get("PathPrefix")
-    found, rest = call.page(
-        (role for role in call.identities.roles if role.path.startswith(prefix)),
-        lambda role: role.name,
-    )
+    found, rest = call.paginate_by_path(call.identities.roles)
     roles = [responses.role(call.identities, role, call.directory) for role in found]
     return {"Roles": roles, **rest}
 
@@ -74,7 +64,7 @@ async def update_trust(call: Call) -> None:
 
 async def _change(call: Call, **fields: object) -> Directory:
     def change(directory: Directory) -> Directory:
-        role = require_role(directory, call["RoleName"])
+        role = ops.get_role(directory, call["RoleName"])
         return ops.change_role(directory, msgspec.structs.replace(role, **fields))
 
     return await call.change(change)
@@ -84,7 +74,7 @@ async def delete(call: Call) -> None:
     name = call["RoleName"]
 
     def remove(directory: Directory) -> Directory:
-        role = require_role(directory, name)
+        role = ops.get_role(directory, name)
         if role.policies or role.inline:
             raise Refused(
                 "DeleteConflict", f"Cannot delete entity, must remove its policies first: {name}"
@@ -95,5 +85,5 @@ async def delete(call: Call) -> None:
 
 
 async def instance_profiles(call: Call) -> Element:
-    require_role(call.identities, call["RoleName"])
+    ops.get_role(call.identities, call["RoleName"])
     return {"InstanceProfiles": [], "IsTruncated": False}

@@ -9,7 +9,7 @@ from iam.evaluate import CompiledPolicy, Decision, Request, evaluate, load
 from iam.model import Directory, Group, Holder, iam_arn, principal_id
 from node.iam_api.errors import Refused
 from node.iam_api.responses import Element
-from node.iam_api.types import Call
+from node.iam_api.types import Call, find_holder
 
 MAX_SIMULATED_REQUESTS = 500  # combinations of action and resource per call
 
@@ -38,13 +38,8 @@ async def simulate_principal_policy(call: Call) -> Element:
 
 def _by_arn(directory: Directory, arn: str) -> Holder:
     name = arn.rpartition("/")[2]
-    kinds: tuple[tuple[str, Mapping[str, Holder]], ...] = (
-        ("user", directory.user_index),
-        ("group", directory.group_index),
-        ("role", directory.role_index),
-    )
-    for kind, index in kinds:
-        holder = index.get(name)
+    for kind in ("user", "group", "role"):
+        holder = find_holder(directory, kind, name)
         if holder is not None and iam_arn(directory.account, kind, name, holder.path) == arn:
             return holder
     raise Refused("NoSuchEntity", f"{arn} does not exist in this account.")

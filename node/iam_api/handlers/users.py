@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from iam import directory as ops
 from iam import policies
-from iam.model import Directory, PrincipalKind, User
+from iam.model import Directory, PrincipalKind
 from node.iam_api import responses
 from node.iam_api.errors import Refused
 from node.iam_api.handlers.boundaries import requested_boundary
@@ -41,16 +41,12 @@ async def get(call: Call) -> Element:
                 "CreateDate": responses.format_timestamp(0),
             }
         }
-    found = ops.holder_of(call.identities, user=call.user_name)
-    assert isinstance(found, User)
+    found = ops.get_user(call.identities, call.user_name)
     return {"User": responses.user(call.identities, found)}
 
 
 async def list_users(call: Call) -> Element:
-    found, rest = call.page(
-        (user for user in call.identities.users if user.path.startswith(call.get("PathPrefix"))),
-        lambda user: user.name,
-    )
+    found, rest = call.paginate_by_path(call.identities.users)
     return {"Users": [responses.user(call.identities, user) for user in found], **rest}
 
 
@@ -59,7 +55,7 @@ async def update(call: Call) -> None:
     name = call["UserName"]
 
     def change(directory: Directory) -> Directory:
-        path = ops.holder_of(directory, user=name).path
+        path = ops.get_user(directory, name).path
         directory = ops.move_user(directory, name, call.get("NewPath") or path)
         return ops.rename_user(directory, name, call.get("NewUserName") or name)
 
@@ -131,7 +127,7 @@ def empty_listing(element: str) -> Handler:
     """Returns a handler that lists no credentials of an unsupported type. Clients call it before deleting a user."""
 
     async def none(call: Call) -> Element:
-        ops.holder_of(call.identities, user=call.user_name)
+        ops.get_user(call.identities, call.user_name)
         return {element: [], "IsTruncated": False}
 
     return none

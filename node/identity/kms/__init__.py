@@ -1,1 +1,1 @@
-"""Master keys in the transit engine of HashiCorp Vault or OpenBao. The manual is docs/VAULT.md."""
+"""Uses HashiCorp Vault or OpenBao as an external key management service (KMS). See docs/VAULT.md."""

@@ -39,7 +39,7 @@ class _ActiveDataKey:
 
 @dataclass(eq=False)
 class _Confirmations:
-    """The confirmations of one transit key, numbered as they begin. `outcome` is that of number `finished`."""
+    """Lets concurrent writes share one check of a Vault key. `outcome` is the result of check number `finished`."""
 
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     begun: int = 0
@@ -48,7 +48,7 @@ class _Confirmations:
 
 
 class VaultKeys:
-    """Implements `KeyRing` with Vault. Key ids that do not begin with VAULT_PREFIX are passed to `others`."""
+    """Wraps object keys with Vault's keys. Key ids that do not begin with VAULT_PREFIX are passed to `others`."""
 
     def __init__(
         self,
