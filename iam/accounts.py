@@ -14,11 +14,11 @@ import msgspec
 from .directory import (
     MAX_ACCESS_KEYS,
     USER_NAME,
-    changed,
     check_key,
     check_limit,
     check_name,
-    replaced,
+    next_version,
+    replace_by_name,
 )
 from .errors import (
     AccessKeyExists,
@@ -31,7 +31,7 @@ from .errors import (
     NoSuchProvider,
     ProviderExists,
 )
-from .ids import roles_by_id
+from .ids import bind_trust_policies
 from .model import ACCOUNT_ID, AccessKey, Account, Directory, KeyStatus, Provider
 
 MAX_ACCOUNTS = 1_000
@@ -55,7 +55,7 @@ def add_account(directory: Directory, name: str, key: AccessKey, *, now_s: float
         raise AccountExists(name)
     check_limit("account", name, len(directory.accounts), MAX_ACCOUNTS)
     check_key(key)
-    if key.id in directory.taken_keys:
+    if key.id in directory.all_key_ids:
         raise AccessKeyExists(key.id)
     account = Account(
         id=identifier,
@@ -64,7 +64,7 @@ def add_account(directory: Directory, name: str, key: AccessKey, *, now_s: float
         created_s=now_s,
         identities=Directory(account=identifier, owner=name),
     )
-    return changed(directory, accounts=(*directory.accounts, account))
+    return next_version(directory, accounts=(*directory.accounts, account))
 
 
 def remove_account(directory: Directory, name: str) -> Directory:
@@ -75,7 +75,7 @@ def remove_account(directory: Directory, name: str) -> Directory:
     inside = account.identities
     if inside.users or inside.groups or inside.roles or inside.policies:
         raise AccountInUse(name)
-    return changed(directory, accounts=tuple(a for a in directory.accounts if a.name != name))
+    return next_version(directory, accounts=tuple(a for a in directory.accounts if a.name != name))
 
 
 def change_keys(
@@ -91,20 +91,20 @@ def change_keys(
     if len(keys) > MAX_ACCESS_KEYS:
         raise LimitExceeded("access key", found.name, MAX_ACCESS_KEYS)
     for added in {key.id for key in keys} - {key.id for key in found.access_keys}:
-        if added in directory.taken_keys:
+        if added in directory.all_key_ids:
             raise AccessKeyExists(added)
     new = msgspec.structs.replace(found, access_keys=keys)
-    return changed(directory, accounts=replaced(directory.accounts, new))
+    return next_version(directory, accounts=replace_by_name(directory.accounts, new))
 
 
-def within(
+def modify_account(
     directory: Directory, account: str, modify: Callable[[Directory], Directory]
 ) -> Directory:
     """Applies `modify`, such as a function of ``iam.directory``, to the identities of one account.
 
     Raises MalformedPolicy if a new trust policy names a principal that does not exist.
     """
-    return roles_by_id(_within(directory, account, modify), refuse=True)
+    return bind_trust_policies(_within(directory, account, modify), refuse=True)
 
 
 def _within(
@@ -117,17 +117,17 @@ def _within(
     if inside is found.identities:
         return directory
     for key in inside.key_index.keys() - found.identities.key_index.keys():
-        if key in directory.taken_keys:
+        if key in directory.all_key_ids:
             raise AccessKeyExists(key)
     new = msgspec.structs.replace(found, identities=inside)
-    return changed(directory, accounts=replaced(directory.accounts, new))
+    return next_version(directory, accounts=replace_by_name(directory.accounts, new))
 
 
 def set_alias(directory: Directory, account: str, alias: str) -> Directory:
     """Sets an account's alias, or removes it if `alias` is ""."""
     if alias and any(alias == each.alias for each in directory.identities.values()):
         raise AccountExists(alias)
-    return within(directory, account, lambda inside: changed(inside, alias=alias))
+    return modify_account(directory, account, lambda inside: next_version(inside, alias=alias))
 
 
 def _get_account_by_id(directory: Directory, identifier: str) -> Account:
@@ -146,19 +146,21 @@ def add_provider(directory: Directory, provider: Provider) -> Directory:
         raise ProviderExists(provider.name)
     check_limit("provider", provider.name, len(directory.providers), MAX_PROVIDERS)
     _check_clients(provider)
-    return changed(directory, providers=(*directory.providers, provider))
+    return next_version(directory, providers=(*directory.providers, provider))
 
 
 def change_provider(directory: Directory, provider: Provider) -> Directory:
     """Replaces the client IDs and thumbprints of an existing provider."""
     find_provider(directory, provider.name)
     _check_clients(provider)
-    return changed(directory, providers=replaced(directory.providers, provider))
+    return next_version(directory, providers=replace_by_name(directory.providers, provider))
 
 
 def remove_provider(directory: Directory, name: str) -> Directory:
     find_provider(directory, name)
-    return changed(directory, providers=tuple(p for p in directory.providers if p.name != name))
+    return next_version(
+        directory, providers=tuple(p for p in directory.providers if p.name != name)
+    )
 
 
 def find_provider(directory: Directory, name: str) -> Provider:
@@ -171,3 +173,7 @@ def find_provider(directory: Directory, name: str) -> Provider:
 def _check_clients(provider: Provider) -> None:
     if len(provider.clients) > MAX_CLIENTS:
         raise LimitExceeded("client id", provider.name, MAX_CLIENTS)
+
+
+# Former names, kept for code that imports them.
+within = modify_account

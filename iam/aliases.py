@@ -49,12 +49,12 @@ _SAME_ARNS = tuple((_ARN + name, _ARN + other) for name, other in SAME_POLICY.it
 _POLICY_KEYS = frozenset({"iam:policyarn", "iam:permissionsboundary"})
 
 
-def actions_behind(named: Callable[[str], bool]) -> set[str]:
+def expand_admin_actions(named: Callable[[str], bool]) -> set[str]:
     """Returns, in lower case, the AWS equivalents of the admin actions that `named` matches."""
     return {action for name, actions in _STANDS_FOR.items() if named(name) for action in actions}
 
 
-def with_other_names(operator: str, key: str, values: Sequence[str]) -> Sequence[str]:
+def add_policy_aliases(operator: str, key: str, values: Sequence[str]) -> Sequence[str]:
     """Returns a condition's values, adding both ARNs of each built-in policy that one of them matches."""
     if key.lower() not in _POLICY_KEYS:
         return values
@@ -72,3 +72,8 @@ def _matches_policy(value: str, arns: tuple[str, str], wild: bool) -> bool:
     if not wild:
         return value in arns
     return any(map(glob(parse_wildcards(value)), arns))
+
+
+# Former names, kept for code that imports them.
+actions_behind = expand_admin_actions
+with_other_names = add_policy_aliases

@@ -49,7 +49,6 @@ def decode_query(raw: bytes) -> bytes:
 
 
 def encode_query(value: bytes) -> str:
-    """Returns the canonical encoding of a query name or value."""
     if _SAFE.fullmatch(value):
         return value.decode("ascii")
     return quote_from_bytes(value, safe="-_.~")
@@ -126,17 +125,17 @@ def _keyed(key: bytes) -> hmac.HMAC:
     return hmac.new(key, digestmod="sha256")
 
 
-def amz_date(now_s: float) -> str:
+def format_amz_date(now_s: float) -> str:
     """Formats Unix time as YYYYMMDDTHHMMSSZ."""
     return datetime.fromtimestamp(now_s, UTC).strftime("%Y%m%dT%H%M%SZ")
 
 
-def iso_date(now_s: float) -> str:
-    """Formats Unix time as in an S3 error document."""
+def format_iso_date(now_s: float) -> str:
+    """Formats Unix time as YYYY-MM-DDTHH:MM:SSZ."""
     return datetime.fromtimestamp(now_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def date_seconds(value: str) -> float:
+def parse_amz_date(value: str) -> float:
     """Parses YYYYMMDDTHHMMSSZ into Unix time. Raises ValueError for an invalid date."""
     return datetime(
         int(value[0:4]),
@@ -147,3 +146,9 @@ def date_seconds(value: str) -> float:
         int(value[13:15]),
         tzinfo=UTC,
     ).timestamp()
+
+
+# Former names, kept for code that imports them.
+amz_date = format_amz_date
+iso_date = format_iso_date
+date_seconds = parse_amz_date

@@ -96,8 +96,10 @@ class Authentication(msgspec.Struct, frozen=True, kw_only=True):
         return self.kind is AuthKind.HEADER or self.kind is AuthKind.PRESIGNED
 
     @property
-    def by_version_2(self) -> bool:
+    def is_sigv2(self) -> bool:
         return self.kind is AuthKind.PRESIGNED and not self.date
+
+    by_version_2 = is_sigv2  # former name
 
     def __repr__(self) -> str:
         return (

@@ -100,7 +100,7 @@ def _payload(value: str) -> tuple[PayloadKind, str]:
     )
 
 
-def malformed(message: str, details: Mapping[str, str] | None = None) -> AuthError:
+def header_error(message: str, details: Mapping[str, str] | None = None) -> AuthError:
     return AuthError(
         "AuthorizationHeaderMalformed",
         f"The authorization header is malformed; {message}",
@@ -108,7 +108,7 @@ def malformed(message: str, details: Mapping[str, str] | None = None) -> AuthErr
     )
 
 
-def bad_query(message: str, details: Mapping[str, str] | None = None) -> AuthError:
+def query_error(message: str, details: Mapping[str, str] | None = None) -> AuthError:
     return AuthError("AuthorizationQueryParametersError", message, details or {})
 
 
@@ -116,9 +116,9 @@ def _parse_header(
     authorization: bytes, content_sha256: bytes, amz_date: bytes, date: bytes, token: bytes
 ) -> Authentication:
     fields = _authorization_fields(_text(authorization))
-    access_key, scope_date, region, service = _parse_credential(fields["Credential"], malformed)
+    access_key, scope_date, region, service = _parse_credential(fields["Credential"], header_error)
     when = _iso_basic(_text(amz_date)) if amz_date else _header_date(_text(date))
-    _check_scope_date(scope_date, when, malformed)
+    _check_scope_date(scope_date, when, header_error)
     if content_sha256:
         payload, digest = _payload(_text(content_sha256))
     elif service == "s3":
@@ -133,7 +133,7 @@ def _parse_header(
         date=scope_date,
         region=region,
         service=service,
-        signed_headers=_signed_headers(fields["SignedHeaders"], malformed),
+        signed_headers=_signed_headers(fields["SignedHeaders"], header_error),
         signature=fields["Signature"],
         amz_date=when,
         payload=payload,
@@ -147,7 +147,7 @@ def _authorization_fields(value: str) -> dict[str, str]:
     if not value:
         raise AuthError("AccessDenied", "The Authorization header is empty")
     if len(value) > MAX_AUTHORIZATION_BYTES:
-        raise malformed(f"it is longer than {MAX_AUTHORIZATION_BYTES} bytes.")
+        raise header_error(f"it is longer than {MAX_AUTHORIZATION_BYTES} bytes.")
     algorithm, _, rest = value.partition(" ")
     if algorithm != ALGORITHM:
         if algorithm == "AWS":
@@ -167,13 +167,13 @@ def _authorization_fields(value: str) -> dict[str, str]:
     for field in rest.split(","):
         name, _, text = field.strip().partition("=")
         if name in fields or name not in ("Credential", "SignedHeaders", "Signature"):
-            raise malformed(
+            raise header_error(
                 "it must have Credential, SignedHeaders and Signature, each of them once."
             )
         fields[name] = text
     for name in ("Credential", "SignedHeaders", "Signature"):
         if not fields.get(name):
-            raise malformed(f"{name} is missing.")
+            raise header_error(f"{name} is missing.")
     return fields
 
 
@@ -253,7 +253,7 @@ def _auth_query(raw_query: bytes) -> dict[str, str]:
         name = raw_name.decode("utf-8", "replace")
         if name.startswith("X-Amz-") or name in _QUERY_FIELDS_V2:
             if name in found:
-                raise bad_query(f"The query parameter {name} must appear only once")
+                raise query_error(f"The query parameter {name} must appear only once")
             found[name] = raw_value.decode("utf-8", "replace")
     if "Signature" in found or "AWSAccessKeyId" in found:
         if "X-Amz-Algorithm" in found:
@@ -293,19 +293,19 @@ def _parse_query(query: dict[str, str], header_sha256: str) -> Authentication:
         return _parse_query_v2(query, header_sha256)
     for name in _QUERY_FIELDS:
         if not query.get(name):
-            raise bad_query(_QUERY_INCOMPLETE)
+            raise query_error(_QUERY_INCOMPLETE)
     if query["X-Amz-Algorithm"] != ALGORITHM:
-        raise bad_query(f'X-Amz-Algorithm only supports "{ALGORITHM}"')
+        raise query_error(f'X-Amz-Algorithm only supports "{ALGORITHM}"')
 
     def bad_credential(message: str, details: Mapping[str, str] | None) -> AuthError:
-        return bad_query(f"Error parsing the X-Amz-Credential parameter; {message}", details)
+        return query_error(f"Error parsing the X-Amz-Credential parameter; {message}", details)
 
     access_key, scope_date, region, service = _parse_credential(
         query["X-Amz-Credential"], bad_credential
     )
     when = query["X-Amz-Date"]
     if not _ISO_BASIC.fullmatch(when):
-        raise bad_query("X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\"")
+        raise query_error("X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\"")
     _check_scope_date(scope_date, when, bad_credential)
     stated = query.get("X-Amz-Content-Sha256") or query.get("X-Amz-Content-SHA256")
     payload, digest = _payload(stated or header_sha256 or UNSIGNED_PAYLOAD)
@@ -315,7 +315,7 @@ def _parse_query(query: dict[str, str], header_sha256: str) -> Authentication:
         date=scope_date,
         region=region,
         service=service,
-        signed_headers=_signed_headers(query["X-Amz-SignedHeaders"], bad_query),
+        signed_headers=_signed_headers(query["X-Amz-SignedHeaders"], query_error),
         signature=query["X-Amz-Signature"],
         amz_date=when,
         payload=payload,
@@ -328,15 +328,20 @@ def _parse_query(query: dict[str, str], header_sha256: str) -> Authentication:
 def _expires(value: str) -> int:
     digits = value[1:] if value.startswith("-") else value
     if not digits or len(digits) > 18 or not (digits.isascii() and digits.isdigit()):
-        raise bad_query("X-Amz-Expires should be a number")
+        raise query_error("X-Amz-Expires should be a number")
     expires_s = int(value)
     if expires_s < 0:
-        raise bad_query("X-Amz-Expires must be non-negative")
+        raise query_error("X-Amz-Expires must be non-negative")
     if expires_s > MAX_EXPIRES_S:
-        raise bad_query(
+        raise query_error(
             "X-Amz-Expires must be less than a week (in seconds); that is, the given "
             f"X-Amz-Expires must be less than {MAX_EXPIRES_S} seconds"
         )
     if expires_s == 0:
-        raise bad_query(f"X-Amz-Expires must be between 1 and {MAX_EXPIRES_S}")
+        raise query_error(f"X-Amz-Expires must be between 1 and {MAX_EXPIRES_S}")
     return expires_s
+
+
+# Former names, kept for code that imports them.
+malformed = header_error
+bad_query = query_error

@@ -14,10 +14,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import StrEnum
 
-from .patterns import normal_key
+from .patterns import normalize_key
 
 
-class SetBy(StrEnum):
+class KeySource(StrEnum):
     """The component that sets a condition key."""
 
     DECISION = "iam.decide"  # the principal and the resource's owner
@@ -29,16 +29,16 @@ class SetBy(StrEnum):
 
 
 _KEYS = {
-    SetBy.DECISION: """
+    KeySource.DECISION: """
         aws:username aws:userid aws:PrincipalArn aws:PrincipalType aws:PrincipalAccount aws:PrincipalIsAWSService
         aws:ResourceAccount aws:TokenIssueTime aws:MultiFactorAuthPresent aws:MultiFactorAuthAge aws:ViaAWSService
         aws:FederatedProvider aws:PrincipalTag/
     """,
-    SetBy.FACES: """
+    KeySource.FACES: """
         aws:CurrentTime aws:EpochTime aws:SourceIp aws:SecureTransport aws:UserAgent aws:Referer aws:RequestedRegion
         aws:TagKeys aws:RequestTag/
     """,
-    SetBy.S3: """
+    KeySource.S3: """
         s3:ResourceAccount s3:prefix s3:delimiter s3:max-keys s3:VersionId s3:LocationConstraint
         s3:authType s3:signatureAge s3:signatureversion s3:TlsVersion s3:if-match s3:if-none-match
         s3:x-amz-acl s3:x-amz-content-sha256 s3:x-amz-copy-source s3:x-amz-metadata-directive
@@ -50,22 +50,22 @@ _KEYS = {
         s3:object-lock-remaining-retention-days
         s3:RequestObjectTagKeys s3:RequestObjectTag/ s3:ExistingObjectTag/
     """,
-    SetBy.QUERY: """
+    KeySource.QUERY: """
         iam:PolicyARN iam:PassedToService iam:PermissionsBoundary iam:ResourceTag/ aws:ResourceTag/
     """,
-    SetBy.STS: "sts:ExternalId sts:RoleSessionName sts:TransitiveTagKeys",
-    SetBy.NOBODY: """
+    KeySource.STS: "sts:ExternalId sts:RoleSessionName sts:TransitiveTagKeys",
+    KeySource.NOBODY: """
         aws:VpcSourceIp aws:SourceVpc aws:SourceVpce aws:PrincipalOrgID aws:ResourceOrgID aws:SourceArn
         aws:SourceAccount aws:SourceIdentity sts:SourceIdentity aws:CalledVia iam:ResourceTag
     """,
 }
 # By normalized name. A key that ends with a slash is followed by a tag name.
-CONDITION_KEYS: Mapping[str, SetBy] = {
+CONDITION_KEYS: Mapping[str, KeySource] = {
     key.lower(): setter for setter, keys in _KEYS.items() for key in keys.split()
 }
 # The keys that requests can have here, in AWS's spelling.
 WRITTEN = tuple(
-    key for setter, keys in _KEYS.items() if setter is not SetBy.NOBODY for key in keys.split()
+    key for setter, keys in _KEYS.items() if setter is not KeySource.NOBODY for key in keys.split()
 )
 # Claims of a web identity token, named "<issuer>:<claim>"; an issuer is a host name, maybe with
 # a path.
@@ -74,16 +74,21 @@ CLAIMS = ("sub", "aud", "oaud", "azp", "amr", "email", "groups")
 
 def is_known_key(key: str) -> bool:
     """Returns whether policies may use the condition key, ignoring case."""
-    return setter_of(key) is not None
+    return find_key_source(key) is not None
 
 
-def setter_of(key: str) -> SetBy | None:
+def find_key_source(key: str) -> KeySource | None:
     """Returns the component that sets the key, or None if the key is unknown."""
-    head, slash, tag = normal_key(key).partition("/")
+    head, slash, tag = normalize_key(key).partition("/")
     if not slash or tag:
         found = CONDITION_KEYS.get(head + slash)
         if found is not None:
             return found
     issuer, colon, claim = key.rpartition(":")
     is_claim = bool(colon) and claim in CLAIMS and ("." in issuer or issuer.lower() == "jwt")
-    return SetBy.STS if is_claim else None
+    return KeySource.STS if is_claim else None
+
+
+# Former names, kept for code that imports them.
+setter_of = find_key_source
+SetBy = KeySource

@@ -31,7 +31,7 @@ from enum import StrEnum
 from typing import TypeAlias
 
 from .errors import MalformedPolicy
-from .patterns import UNVERIFIED, Context, Pattern, Token, Variable, normal_key, parse_tokens
+from .patterns import UNVERIFIED, Context, Pattern, Token, Variable, normalize_key, parse_tokens
 
 _NUMBER = re.compile(r"[+-]?[0-9]{1,40}(?:\.[0-9]{1,40})?(?:[eE][+-]?[0-9]{1,3})?")
 
@@ -334,7 +334,7 @@ def compile_condition(
         raise MalformedPolicy(f"unknown condition operator {name!r}")
     if base == "Null" and not colon:
         return CompiledCondition(
-            key=normal_key(key),
+            key=normalize_key(key),
             quantifier=quantifier,
             if_exists=False,
             negated=False,
@@ -347,7 +347,7 @@ def compile_condition(
         raise MalformedPolicy(f"unknown condition operator {name!r}")
     maker, negated = found
     return CompiledCondition(
-        key=normal_key(key),
+        key=normalize_key(key),
         quantifier=quantifier,
         if_exists=if_exists,
         negated=negated,

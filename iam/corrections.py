@@ -6,14 +6,14 @@ from dataclasses import replace
 
 import msgspec
 
-from .directory import changed
-from .imports import Export, ImportStep, Plan, plan
+from .directory import next_version
+from .imports import IamExport, ImportPlan, ImportStep, plan_import
 from .model import Directory
 
 
-def correction(directory: Directory, export: Export, *, root: str, now_s: float) -> Plan:
+def correction(directory: Directory, export: IamExport, *, root: str, now_s: float) -> ImportPlan:
     """Returns the replacements as `deeds`. `conflicts` and `differences` name what the operator has to review."""
-    found = plan(directory, export, root=root, root_key="", now_s=now_s)
+    found = plan_import(directory, export, root=root, root_key="", now_s=now_s)
     policies = {each.name: each for each in found.outdated if not each.owner}
     keys = {each.name: each for each in found.outdated if each.owner}
     steps = [
@@ -28,7 +28,7 @@ def correction(directory: Directory, export: Export, *, root: str, now_s: float)
         for name, each in keys.items()
     ]
     edit = msgspec.structs.replace
-    new = changed(
+    new = next_version(
         directory,
         policies=tuple(
             edit(each, document=policies[each.name].text, changed_s=now_s)

@@ -23,9 +23,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from .canonical import iso_date
+from .canonical import format_iso_date
 from .document import Document
-from .evaluate import CompiledPolicy, Decision, Request, by_permissions, evaluate, load
+from .evaluate import CompiledPolicy, Decision, Request, by_permissions, evaluate, load_policy
 from .ids import load_trust
 from .minio.requests import FACTS
 from .model import (
@@ -77,7 +77,7 @@ _BY_NO_SERVICE: dict[str, ContextValue] = {
 }
 
 
-def lookup(directory: Directory, access_key_id: str) -> Credential | None:
+def find_credential(directory: Directory, access_key_id: str) -> Credential | None:
     """Returns the credential of an enabled user's active key, or None. Root's key is not in the directory."""
     return directory.credential_index.get(access_key_id)
 
@@ -130,7 +130,7 @@ def has_minio_policy(directory: Directory, principal: Principal) -> bool:
 
 
 def _has_minio_policy(principal: Principal, own: PrincipalPolicies) -> bool:
-    of_key = bool(principal.key_policy) and load(principal.key_policy).minio
+    of_key = bool(principal.key_policy) and load_policy(principal.key_policy).minio
     return of_key or any(policy.minio for policy in own.policies)
 
 
@@ -266,13 +266,13 @@ def _principal_policies(directory: Directory, principal: Principal) -> Principal
     """
     session = principal.session
     name = principal.arn if session is None else session.access_key_id
-    found: PrincipalPolicies | None = directory.own_facts.get(name)
+    found: PrincipalPolicies | None = directory.principal_cache.get(name)
     if found is None:
         found = _collect_policies(directory, principal)
         if found is not None:
-            if len(directory.own_facts) >= OWN_KEPT:
-                directory.own_facts.clear()
-            directory.own_facts[name] = found
+            if len(directory.principal_cache) >= OWN_KEPT:
+                directory.principal_cache.clear()
+            directory.principal_cache[name] = found
     return found
 
 
@@ -290,7 +290,7 @@ def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPo
         **_BY_NO_SERVICE,
     }
     if principal.session is not None:
-        keys["aws:TokenIssueTime"] = iso_date(principal.session.issued_s)
+        keys["aws:TokenIssueTime"] = format_iso_date(principal.session.issued_s)
     if kind is PrincipalKind.USER:
         user = identities.user_index.get(principal.name)
         if user is None or not user.enabled:
@@ -317,14 +317,16 @@ def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPo
 
 
 def _boundary(identities: Directory, holder: User | Role) -> tuple[CompiledPolicy, ...]:
-    return (load(identities.policy_index[holder.boundary].document),) if holder.boundary else ()
+    return (
+        (load_policy(identities.policy_index[holder.boundary].document),) if holder.boundary else ()
+    )
 
 
 def _tag_keys(tags: Tags) -> dict[str, ContextValue]:
     return {f"aws:PrincipalTag/{name}": value for name, value in tags}
 
 
-_ALL = (load(BUILT_IN_POLICIES["admin"].document),)
+_ALL = (load_policy(BUILT_IN_POLICIES["admin"].document),)
 
 
 def _names_principal_directly(resource: Sequence[AnyPolicy], asked: Request) -> bool:
@@ -338,7 +340,7 @@ def _names_principal_directly(resource: Sequence[AnyPolicy], asked: Request) -> 
 def _key_allows(principal: Principal, asked: Request) -> bool:
     """Returns whether the access key's own policy, if it has one, allows the request."""
     text = principal.key_policy
-    return not text or evaluate([load(text)], asked) is Decision.ALLOW
+    return not text or evaluate([load_policy(text)], asked) is Decision.ALLOW
 
 
 def _restricting_policies(
@@ -347,7 +349,7 @@ def _restricting_policies(
     """Returns the sets of policies that must each allow a request: the boundary and the session policies."""
     limits: list[Sequence[CompiledPolicy]] = [own.boundary] if own.boundary else []
     session = principal.session
-    if session is not None and session.narrowed:
+    if session is not None and session.has_policies:
         limits.append(_session_policies(directory, principal, session))
     return limits
 
@@ -357,8 +359,9 @@ def _session_policies(
 ) -> list[CompiledPolicy]:
     index = directory.identities[principal.account].policy_index
     texts = [index[name].document for name in session.policies if name in index]
-    return [load(text) for text in (session.policy, *texts) if text]
+    return [load_policy(text) for text in (session.policy, *texts) if text]
 
 
 # Former names, kept for code that imports them.
 Own = PrincipalPolicies
+lookup = find_credential

@@ -1,6 +1,6 @@
 """Operations on the users, access keys, groups and roles of an immutable `Directory`.
 
-Each returns a new directory or raises an IamError. They act on one account; use ``accounts.within`` for another.
+Each returns a new directory or raises an IamError. They act on one account (see ``accounts.modify_account``).
 Policy operations are in ``policies`` and MFA devices in ``mfa``.
 """
 
@@ -80,19 +80,19 @@ def add_user(
         raise UserExists(name)
     check_limit("user", name, len(directory.users), MAX_USERS)
     user = User(name=name, created_s=now_s, path=path, tags=tags, boundary=boundary)
-    return changed(directory, users=(*directory.users, user))
+    return next_version(directory, users=(*directory.users, user))
 
 
 def remove_user(directory: Directory, name: str) -> Directory:
     """Removes a user with their access keys, MFA devices, policy attachments and group memberships."""
     get_user(directory, name)
     groups = tuple(
-        msgspec.structs.replace(group, members=without(group.members, name))
+        msgspec.structs.replace(group, members=remove_name(group.members, name))
         if name in group.members
         else group
         for group in directory.groups
     )
-    return changed(
+    return next_version(
         directory,
         users=tuple(user for user in directory.users if user.name != name),
         groups=groups,
@@ -111,11 +111,11 @@ def rename_user(directory: Directory, name: str, new: str) -> Directory:
     if new == name:
         return directory
     check_name(USER_NAME, "user", new)
-    if _is_taken(new, directory.owner_names - {name, user.first_name}):
+    if _is_taken(new, directory.owner_names - {name, user.stable_name}):
         raise UserExists(new)
-    made_as = "" if new == user.first_name else user.first_name
+    made_as = "" if new == user.stable_name else user.stable_name
     renamed = msgspec.structs.replace(user, name=new, made_as=made_as)
-    return changed(
+    return next_version(
         directory,
         users=tuple(renamed if each is user else each for each in directory.users),
         groups=tuple(
@@ -137,7 +137,7 @@ def set_user_enabled(directory: Directory, name: str, enabled: bool) -> Director
 
 def add_access_key(directory: Directory, user_name: str, key: AccessKey) -> Directory:
     check_key(key)
-    if key.id in directory.taken_keys:
+    if key.id in directory.all_key_ids:
         raise AccessKeyExists(key.id)
     keys = get_user(directory, user_name).access_keys
     check_limit("access key", user_name, len(keys), MAX_ACCESS_KEYS)
@@ -162,12 +162,11 @@ def set_access_key_status(directory: Directory, access_key_id: str, status: KeyS
 
 
 def set_tags(directory: Directory, holder: User | Role | Policy, tags: Tags) -> Directory:
-    """Replaces the tags of a user, role or policy."""
     check_limit("tag", holder.name, len(tags) - 1, MAX_TAGS)
     tagged = msgspec.structs.replace(holder, tags=tags)
     if isinstance(tagged, Policy):
-        return changed(directory, policies=replaced(directory.policies, tagged))
-    return with_holder(directory, tagged)
+        return next_version(directory, policies=replace_by_name(directory.policies, tagged))
+    return replace_holder(directory, tagged)
 
 
 # ---- roles --------------------------------------------------------------------------------------
@@ -180,7 +179,7 @@ def add_role(directory: Directory, role: Role) -> Directory:
     check_limit("role", role.name, len(directory.roles), MAX_ROLES)
     check_path(role.path)
     parse_new(role.trust, PolicyKind.TRUST)
-    return changed(directory, roles=(*directory.roles, role))
+    return next_version(directory, roles=(*directory.roles, role))
 
 
 def change_role(directory: Directory, role: Role) -> Directory:
@@ -190,13 +189,15 @@ def change_role(directory: Directory, role: Role) -> Directory:
     if role.trust != old.trust:
         parse_new(role.trust, PolicyKind.TRUST)
         role = msgspec.structs.replace(role, principals=None)
-    return changed(directory, roles=replaced(directory.roles, role))
+    return next_version(directory, roles=replace_by_name(directory.roles, role))
 
 
 def remove_role(directory: Directory, name: str) -> Directory:
     """Removes a role, which also invalidates its sessions."""
     get_role(directory, name)
-    return changed(directory, roles=tuple(role for role in directory.roles if role.name != name))
+    return next_version(
+        directory, roles=tuple(role for role in directory.roles if role.name != name)
+    )
 
 
 # ---- groups -------------------------------------------------------------------------------------
@@ -209,7 +210,7 @@ def add_group(directory: Directory, name: str, *, now_s: float, path: str = "/")
         raise GroupExists(name)
     check_limit("group", name, len(directory.groups), MAX_GROUPS)
     group = Group(name=name, created_s=now_s, path=path)
-    return changed(directory, groups=(*directory.groups, group))
+    return next_version(directory, groups=(*directory.groups, group))
 
 
 def change_group(directory: Directory, name: str, *, new: str, path: str) -> Directory:
@@ -219,17 +220,17 @@ def change_group(directory: Directory, name: str, *, new: str, path: str) -> Dir
     check_path(path)
     if _is_taken(new, directory.group_index.keys() - {name}):
         raise GroupExists(new)
-    made_as = "" if new == group.first_name else group.first_name
+    made_as = "" if new == group.stable_name else group.stable_name
     moved = msgspec.structs.replace(group, name=new, path=path, made_as=made_as)
     groups = tuple(moved if each is group else each for each in directory.groups)
-    return changed(directory, groups=groups)
+    return next_version(directory, groups=groups)
 
 
 def remove_group(directory: Directory, name: str) -> Directory:
     group = get_group(directory, name)
     if group.members:
         raise GroupInUse(name, group.members)
-    return changed(directory, groups=tuple(g for g in directory.groups if g.name != name))
+    return next_version(directory, groups=tuple(g for g in directory.groups if g.name != name))
 
 
 def add_member(directory: Directory, group_name: str, user_name: str) -> Directory:
@@ -238,7 +239,7 @@ def add_member(directory: Directory, group_name: str, user_name: str) -> Directo
     if user_name in group.members:
         return directory
     check_limit("member", group_name, len(group.members), MAX_MEMBERS)
-    return with_holder(
+    return replace_holder(
         directory, msgspec.structs.replace(group, members=(*group.members, user_name))
     )
 
@@ -247,15 +248,15 @@ def remove_member(directory: Directory, group_name: str, user_name: str) -> Dire
     group = get_group(directory, group_name)
     if user_name not in group.members:
         raise NotAMember(user_name, group_name)
-    return with_holder(
-        directory, msgspec.structs.replace(group, members=without(group.members, user_name))
+    return replace_holder(
+        directory, msgspec.structs.replace(group, members=remove_name(group.members, user_name))
     )
 
 
 # ---- helpers ------------------------------------------------------------------------------------
 
 
-def changed(directory: Directory, **fields: object) -> Directory:
+def next_version(directory: Directory, **fields: object) -> Directory:
     """Returns the next version of the directory with the given fields replaced. Its indexes are rebuilt."""
     return msgspec.structs.replace(directory, version=directory.version + 1, **fields)
 
@@ -313,7 +314,7 @@ def get_role(directory: Directory, name: str) -> Role:
     return role
 
 
-def holder_of(directory: Directory, *, user: str = "", group: str = "", role: str = "") -> Holder:
+def get_holder(directory: Directory, *, user: str = "", group: str = "", role: str = "") -> Holder:
     if bool(user) + bool(group) + bool(role) != 1:
         raise ValueError("specify exactly one of user, group and role")
     if user:
@@ -323,16 +324,16 @@ def holder_of(directory: Directory, *, user: str = "", group: str = "", role: st
     return get_role(directory, role)
 
 
-def with_holder(directory: Directory, holder: Holder) -> Directory:
+def replace_holder(directory: Directory, holder: Holder) -> Directory:
     if isinstance(holder, User):
-        return changed(directory, users=replaced(directory.users, holder))
+        return next_version(directory, users=replace_by_name(directory.users, holder))
     if isinstance(holder, Group):
-        return changed(directory, groups=replaced(directory.groups, holder))
-    return changed(directory, roles=replaced(directory.roles, holder))
+        return next_version(directory, groups=replace_by_name(directory.groups, holder))
+    return next_version(directory, roles=replace_by_name(directory.roles, holder))
 
 
 def _update_user(directory: Directory, name: str, **fields: object) -> Directory:
-    return with_holder(directory, msgspec.structs.replace(get_user(directory, name), **fields))
+    return replace_holder(directory, msgspec.structs.replace(get_user(directory, name), **fields))
 
 
 def _get_key(directory: Directory, access_key_id: str) -> tuple[User, AccessKey]:
@@ -348,13 +349,18 @@ def _replace_key(directory: Directory, key: AccessKey) -> Directory:
     return _update_user(directory, user.name, access_keys=keys)
 
 
-def replaced(items: tuple[_T, ...], new: _T) -> tuple[_T, ...]:
+def replace_by_name(items: tuple[_T, ...], new: _T) -> tuple[_T, ...]:
     return tuple(new if item.name == new.name else item for item in items)
 
 
-def without(names: tuple[str, ...], name: str) -> tuple[str, ...]:
+def remove_name(names: tuple[str, ...], name: str) -> tuple[str, ...]:
     return tuple(other for other in names if other != name)
 
 
 # Former names, kept for code that imports them.
 check_room = check_limit
+changed = next_version
+holder_of = get_holder
+with_holder = replace_holder
+replaced = replace_by_name
+without = remove_name

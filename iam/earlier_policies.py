@@ -9,7 +9,7 @@ import json
 from typing import Any
 
 from .actions import KNOWN
-from .foreign_policies import listed, plain
+from .foreign_policies import drop_empty_fields, listed
 from .minio.actions import counterparts, is_administrative, service_of
 
 
@@ -17,7 +17,7 @@ def stored_earlier(document: dict[str, Any]) -> str:
     """Returns the text that was stored for a valid policy, or "" if none was."""
     if not document.get("Statement"):
         return ""
-    document = plain(document)
+    document = drop_empty_fields(document)
     statements = [new for old in document["Statement"] for new in _statements(old)]
     return json.dumps({"Version": "2012-10-17", **document, "Statement": statements})
 

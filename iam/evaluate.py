@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import lru_cache
 
-from .aliases import actions_behind, with_other_names
+from .aliases import add_policy_aliases, expand_admin_actions
 from .conditions import CompiledCondition, compile_condition
 from .document import Document, Effect, PolicyKind, Statement, parse
 from .minio.requests import Permission, required
@@ -24,7 +24,7 @@ from .patterns import (
     ContextValue,
     Matcher,
     Pattern,
-    Wild,
+    Wildcard,
     glob,
     parse_tokens,
     parse_wildcards,
@@ -70,16 +70,16 @@ class PatternSet:
 
     __slots__ = ("_everything", "_exact", "_globs", "_prefixes")
 
-    def __init__(self, patterns: Iterable[Sequence[str | Wild]]) -> None:
+    def __init__(self, patterns: Iterable[Sequence[str | Wildcard]]) -> None:
         exact: set[str] = set()
         prefixes: list[str] = []
         globs: list[Matcher] = []
         for tokens in patterns:
             literal = "".join(token for token in tokens if isinstance(token, str))
-            wild = [token for token in tokens if isinstance(token, Wild)]
+            wild = [token for token in tokens if isinstance(token, Wildcard)]
             if not wild:
                 exact.add(literal)
-            elif wild == [Wild.ANY] and tokens[-1] is Wild.ANY:
+            elif wild == [Wildcard.ANY] and tokens[-1] is Wildcard.ANY:
                 prefixes.append(literal)
             else:
                 globs.append(glob(tokens))
@@ -112,16 +112,16 @@ class CompiledStatement:
         principals = statement.principals
         self._principals = None if principals is None else CompiledPrincipals(principals)
         actions = [parse_wildcards(action.lower()) for action in statement.actions]
-        actions += [[action] for action in actions_behind(PatternSet(actions).__contains__)]
+        actions += [[action] for action in expand_admin_actions(PatternSet(actions).__contains__)]
         self._actions = PatternSet(actions)
         self._not_action = statement.not_action
         self._without_resource = trust
         self._not_resource = statement.not_resource
-        fixed: list[Sequence[str | Wild]] = []
+        fixed: list[Sequence[str | Wildcard]] = []
         patterns: list[Pattern] = []
         for resource in statement.resources:
             tokens = parse_tokens(resource, wildcards=True, variables=variables)
-            plain = [token for token in tokens if isinstance(token, str | Wild)]
+            plain = [token for token in tokens if isinstance(token, str | Wildcard)]
             if len(plain) == len(tokens):
                 fixed.append(plain)
             else:
@@ -132,7 +132,7 @@ class CompiledStatement:
             compile_condition(
                 c.operator,
                 c.key,
-                with_other_names(c.operator, c.key, c.values),
+                add_policy_aliases(c.operator, c.key, c.values),
                 variables=variables,
             )
             for c in statement.conditions
@@ -197,20 +197,20 @@ class CompiledPolicy:
 
 
 @lru_cache(maxsize=COMPILED_KEPT)
-def compiled(document: Document) -> CompiledPolicy:
+def compile_policy(document: Document) -> CompiledPolicy:
     return CompiledPolicy(document)
 
 
 @lru_cache(maxsize=COMPILED_KEPT)
-def load(text: str, kind: PolicyKind = PolicyKind.IDENTITY) -> CompiledPolicy:
+def load_policy(text: str, kind: PolicyKind = PolicyKind.IDENTITY) -> CompiledPolicy:
     """Parses and compiles a policy's text, with caching. Raises MalformedPolicy."""
-    return compiled(parse(text, kind))
+    return compile_policy(parse(text, kind))
 
 
 def evaluate(policies: Iterable[Document | CompiledPolicy], request: Request) -> Decision:
-    """Evaluates a request against all the given policies."""
     ready = [
-        policy if isinstance(policy, CompiledPolicy) else compiled(policy) for policy in policies
+        policy if isinstance(policy, CompiledPolicy) else compile_policy(policy)
+        for policy in policies
     ]
     if request.permission is None and any(policy.minio for policy in ready):
         return by_permissions(request, lambda each: evaluate(ready, each))
@@ -238,3 +238,5 @@ def by_permissions(request: Request, decide: Callable[[Request], Decision]) -> D
 
 # Former names, kept for code that imports them.
 Names = PatternSet
+compiled = compile_policy
+load = load_policy

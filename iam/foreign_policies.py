@@ -40,14 +40,14 @@ GENERAL_DIFFERENCES = (
 )
 
 
-class Translated(NamedTuple):
+class TranslatedPolicy(NamedTuple):
     """An imported policy in its stored form (`text`), with the parts of the original that have no effect (`lost`)."""
 
     text: str
     lost: tuple[str, ...]
 
 
-def plain(document: Any) -> Any:
+def drop_empty_fields(document: Any) -> Any:
     """Returns the policy without empty members: RustFS writes every member that a statement can have."""
     if not isinstance(document, dict):
         return document
@@ -63,7 +63,6 @@ def listed(value: Any) -> list[Any]:
 
 
 def is_empty(document: Any) -> bool:
-    """Returns whether the policy has no statement."""
     return not document or (isinstance(document, dict) and not document.get("Statement"))
 
 
@@ -72,7 +71,7 @@ def inherits(document: Any) -> bool:
     return is_empty(document) and not (document and document.get("Version"))
 
 
-def translated(document: Any) -> Translated:
+def translate_policy(document: Any) -> TranslatedPolicy:
     """Returns the stored form of a user's, a group's or a key's policy. Raises MalformedPolicy."""
     if not isinstance(document, dict):
         raise MalformedPolicy("a policy is a JSON object")
@@ -80,25 +79,25 @@ def translated(document: Any) -> Translated:
         # MinIO allows nothing by such a policy. A document here needs a statement.
         nothing = {"Effect": "Allow", "NotAction": ["*"], "Resource": [f"{S3_ARN}*"]}
         document = {**document, "Statement": [nothing]}
-    text = _in_dialect(plain(document))
-    return Translated(text, tuple(dict.fromkeys(_lost(parse_new(text)))))
+    text = _in_dialect(drop_empty_fields(document))
+    return TranslatedPolicy(text, tuple(dict.fromkeys(_lost(parse_new(text)))))
 
 
-def translated_text(source: str) -> Translated:
-    """Like `translated`, but keeps the text's layout where possible, for clients that compare what they read back."""
+def translated_text(source: str) -> TranslatedPolicy:
+    """Like `translate_policy`, but keeps the layout where possible, for clients that compare what they read back."""
     document = _loaded(source)
-    found = translated(document)
+    found = translate_policy(document)
     marked = source.replace("{", "{" + _MARK, 1)
     if DIALECT in document or json.loads(marked) != json.loads(found.text):
         return found
     return found._replace(text=marked)
 
 
-def as_written(document: Any) -> Translated:
+def encode_native_policy(document: Any) -> TranslatedPolicy:
     """Returns the stored form of a policy that Holdfast has exported."""
     text = json.dumps(document, separators=(",", ":"))
     parse_new(text)
-    return Translated(text, ())
+    return TranslatedPolicy(text, ())
 
 
 def shown(text: str) -> str:
@@ -118,12 +117,12 @@ def built_in_shown(text: str) -> str:
     return json.dumps({**document, "Statement": [{**statement, "Resource": [f"{S3_ARN}*"]}]})
 
 
-def bucket_policy(source: bytes | str, bucket: str, *, into: str = "") -> Translated:
+def bucket_policy(source: bytes | str, bucket: str, *, into: str = "") -> TranslatedPolicy:
     """Returns MinIO's policy of `bucket` as a policy for the bucket `into`. Raises MalformedPolicy.
 
     As at MinIO, the result applies to anonymous requests only. Its text is "" if no statement concerns them.
     """
-    document = plain(_loaded(source))
+    document = drop_empty_fields(_loaded(source))
     if not isinstance(document, dict):
         raise MalformedPolicy("a policy is a JSON object")
     statements, lost = [], []
@@ -136,14 +135,14 @@ def bucket_policy(source: bytes | str, bucket: str, *, into: str = "") -> Transl
         else:
             lost.append(f"statement {number} is left out: it names principals, so MinIO ignores it")
     if not statements:
-        return Translated("", tuple(lost))
+        return TranslatedPolicy("", tuple(lost))
     text = _in_dialect({**document, "Statement": statements})
     parsed = parse_new(text, PolicyKind.RESOURCE, bucket=into or bucket)
     if any(
         e.effect is Effect.DENY and "s3:DeleteObjectVersion" in e.actions for e in parsed.statements
     ):
         lost.append("its Deny of s3:DeleteObjectVersion is enforced here; MinIO ignores it")
-    return Translated(text, (*lost, *dict.fromkeys(_lost(parsed))))
+    return TranslatedPolicy(text, (*lost, *dict.fromkeys(_lost(parsed))))
 
 
 def differences(text: str) -> tuple[str, ...]:
@@ -238,3 +237,10 @@ def _lost(document: Document) -> Iterator[str]:
             for name in VARIABLE.findall(text):
                 if not is_variable(name):
                     yield f"${{{name}}} is not a variable of MinIO and is matched as text"
+
+
+# Former names, kept for code that imports them.
+plain = drop_empty_fields
+translated = translate_policy
+as_written = encode_native_policy
+Translated = TranslatedPolicy

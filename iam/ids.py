@@ -20,7 +20,7 @@ import msgspec
 
 from .document import Document, PolicyKind, parse
 from .errors import MalformedPolicy
-from .evaluate import CompiledPolicy, compiled
+from .evaluate import CompiledPolicy, compile_policy
 from .model import (
     Directory,
     Ids,
@@ -30,7 +30,7 @@ from .model import (
     principal_id,
     unique_owner_name,
 )
-from .principals import whole_account
+from .principals import parse_account_principal
 
 LOADED_KEPT = 4096
 
@@ -45,7 +45,7 @@ class ResolvedPrincipals(NamedTuple):
     missing: tuple[str, ...]  # principals that do not exist
 
 
-def named_in(directory: Directory, document: Document) -> ResolvedPrincipals:
+def resolve_principals(directory: Directory, document: Document) -> ResolvedPrincipals:
     """Resolves a policy's principals by their current names. ``directory`` is the cluster's top-level directory."""
     ids: dict[str, str] = {}
     missing: list[str] = []
@@ -53,7 +53,7 @@ def named_in(directory: Directory, document: Document) -> ResolvedPrincipals:
         found = _id_of(directory, kind, text)
         if found is None:
             missing.append(text)
-        if found or (found is None and not whole_account(text)):
+        if found or (found is None and not parse_account_principal(text)):
             ids[text] = found or ""
     return ResolvedPrincipals(tuple(ids.items()), tuple(missing))
 
@@ -69,12 +69,12 @@ def _id_of(directory: Directory, kind: str, text: str) -> str | None:
     if kind == "CanonicalUser":
         name = directory.canonical_index.get(text)
         user = directory.user_index.get(name or "")
-        if user is None or canonical_id(user.first_name) != text:
+        if user is None or canonical_id(user.stable_name) != text:
             return None if name is None else ""
         return principal_id(directory.account, user)
     if kind != "AWS" or text == "*":
         return ""
-    if account := whole_account(text):
+    if account := parse_account_principal(text):
         return "" if account in directory.identities else None
     if found := _HOLDER.fullmatch(text):
         account, what, name = found.groups()
@@ -106,8 +106,7 @@ def role_by_id(directory: Directory, identifier: str) -> tuple[str, Role] | None
     return found[1], directory.identities[found[1]].role_index[found[3]]
 
 
-def with_ids(document: Document, ids: Ids) -> Document:
-    """Returns the policy with its principals bound to these ids."""
+def bind_principal_ids(document: Document, ids: Ids) -> Document:
     if not ids:
         return document
     statements = tuple(
@@ -119,10 +118,10 @@ def with_ids(document: Document, ids: Ids) -> Document:
 
 @lru_cache(maxsize=LOADED_KEPT)
 def load_trust(text: str, ids: Ids) -> CompiledPolicy:
-    return compiled(with_ids(parse(text, PolicyKind.TRUST), ids))
+    return compile_policy(bind_principal_ids(parse(text, PolicyKind.TRUST), ids))
 
 
-def roles_by_id(directory: Directory, *, refuse: bool = False) -> Directory:
+def bind_trust_policies(directory: Directory, *, refuse: bool = False) -> Directory:
     """Returns the directory with principal ids added to the trust policies that have none yet.
 
     With ``refuse``, meant for newly written policies, an unknown principal raises MalformedPolicy.
@@ -148,7 +147,7 @@ def _roles_by_id(directory: Directory, identities: Directory, refuse: bool) -> D
         return identities
     found: dict[str, Role] = {}
     for role in new:
-        named = named_in(directory, parse(role.trust, PolicyKind.TRUST))
+        named = resolve_principals(directory, parse(role.trust, PolicyKind.TRUST))
         if refuse and named.missing:
             raise invalid_principal(named.missing[0])
         found[role.name] = msgspec.structs.replace(role, principals=named.ids)
@@ -168,17 +167,17 @@ def assign_owner_names(old: Directory, new: Directory) -> Directory:
     """
     if new.users is old.users:
         return new
-    existing = {(user.first_name, user.created_s) for user in old.users}
+    existing = {(user.stable_name, user.created_s) for user in old.users}
     users = tuple(
         user
-        if (user.first_name, user.created_s) in existing
+        if (user.stable_name, user.created_s) in existing
         else msgspec.structs.replace(user, made_as=unique_owner_name(user))
         for user in new.users
     )
     return msgspec.structs.replace(new, users=users)
 
 
-def shown(directory: Directory, text: str, ids: Ids) -> str:
+def refresh_principal_names(directory: Directory, text: str, ids: Ids) -> str:
     """Returns the policy with its principals' current names, and with ids for those that were deleted."""
     names = {old: _name_of(directory, old, each) for old, each in ids if each}
     names = {old: name for old, name in names.items() if name != old}
@@ -209,3 +208,7 @@ def _name_of(directory: Directory, old: str, identifier: str) -> str:
 # Former names, kept for code that imports them.
 Named = ResolvedPrincipals
 owners_apart = assign_owner_names
+named_in = resolve_principals
+roles_by_id = bind_trust_policies
+shown = refresh_principal_names
+with_ids = bind_principal_ids

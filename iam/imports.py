@@ -22,10 +22,10 @@ from .directory import (
     MAX_USERS,
     OTHER_NAME,
     USER_NAME,
-    changed,
     check_key,
     check_limit,
     check_name,
+    next_version,
 )
 from .earlier_policies import stored_earlier
 from .errors import IamError, MalformedPolicy
@@ -33,10 +33,10 @@ from .foreign_policies import (
     ALL_OF_MINIO,
     ALL_OF_S3,
     GENERAL_DIFFERENCES,
-    as_written,
     differences,
+    encode_native_policy,
     equivalent,
-    translated,
+    translate_policy,
 )
 from .model import BUILT_IN_POLICIES, AccessKey, Directory, Group, KeyStatus, Policy, User
 from .policies import MAX_ATTACHED, MAX_POLICIES
@@ -78,7 +78,7 @@ class ForeignKey:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Export:
+class IamExport:
     """All identities of another server, by name. `attached` and `groups_have` list users' and groups' policies."""
 
     policies: Mapping[str, Any]
@@ -108,7 +108,7 @@ class Outdated(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class ImportPlan:
     """The outcome that an import would have. `directory` must not be used if there are `conflicts`."""
 
     directory: Directory
@@ -120,7 +120,9 @@ class Plan:
     outdated: tuple[Outdated, ...] = ()
 
 
-def plan(directory: Directory, export: Export, *, root: str, root_key: str, now_s: float) -> Plan:
+def plan_import(
+    directory: Directory, export: IamExport, *, root: str, root_key: str, now_s: float
+) -> ImportPlan:
     """Plans an import. `root` is the source's root user, whose service accounts go to a new administrator of that
     name. `root_key` is this cluster's root access key, which no imported user may have.
     """
@@ -134,7 +136,7 @@ def plan(directory: Directory, export: Export, *, root: str, root_key: str, now_
         planner.lost.append(
             f"the policies of {name!r}, who belongs to an external identity provider"
         )
-    return Plan(
+    return ImportPlan(
         directory=planner.result(),
         deeds=tuple(planner.steps),
         lost=tuple(planner.lost),
@@ -149,17 +151,17 @@ class _Planner:
     """Builds an import plan, holding the directory's new entities by name."""
 
     def __init__(
-        self, directory: Directory, export: Export, root: str, root_key: str, now_s: float
+        self, directory: Directory, export: IamExport, root: str, root_key: str, now_s: float
     ) -> None:
         self._before = directory
         self._export = export
         self._root = root
-        self._translate = as_written if export.ours else translated
+        self._translate = encode_native_policy if export.ours else translate_policy
         self._now_s = now_s
         self._users = dict(directory.user_index)
         self._groups = dict(directory.group_index)
         self._policies = {policy.name: policy for policy in directory.policies}
-        self._taken_keys = {*directory.taken_keys, root_key}
+        self._taken_keys = {*directory.all_key_ids, root_key}
         self._named = {name.lower(): name for name in directory.owner_names}
         self._groups_named = {name.lower(): name for name in directory.group_index}
         self._local_names: dict[str, str] = {}  # local name of each imported policy
@@ -175,7 +177,7 @@ class _Planner:
     def result(self) -> Directory:
         if not self.steps:
             return self._before
-        return changed(
+        return next_version(
             self._before,
             users=tuple(self._users.values()),
             groups=tuple(self._groups.values()),
@@ -517,7 +519,9 @@ def _is_unchanged_built_in(name: str, document: Any) -> bool:
     """MinIO lets administrators overwrite its built-in policies, so the name alone proves nothing."""
     try:
         return any(
-            equivalent(translated(document).text, translated({"Statement": [*each]}).text)
+            equivalent(
+                translate_policy(document).text, translate_policy({"Statement": [*each]}).text
+            )
             for each in _EQUIVALENT.get(name, ())
         )
     except MalformedPolicy:
@@ -526,3 +530,6 @@ def _is_unchanged_built_in(name: str, document: Any) -> bool:
 
 # Former names, kept for code that imports them.
 Deed = ImportStep
+plan = plan_import
+Plan = ImportPlan
+Export = IamExport

@@ -16,12 +16,12 @@ from cryptography.hazmat.primitives.twofactor.hotp import HOTP
 
 from .directory import (
     OTHER_NAME,
-    changed,
     check_limit,
     check_name,
     check_path,
     get_user,
-    replaced,
+    next_version,
+    replace_by_name,
 )
 from .errors import MfaDeviceExists, MfaDeviceInUse, NoSuchMfaDevice, WrongCode
 from .model import Directory, MfaDevice
@@ -34,12 +34,12 @@ SKEW_STEPS = 1  # how early or late a code may be
 SEARCHED_STEPS = 120  # the clock offset that two consecutive codes can correct
 
 
-def code_at(secret: bytes, step: int) -> str:
+def compute_code(secret: bytes, step: int) -> str:
     """Returns the six-digit code for a time step (30 s intervals since 1970)."""
     return HOTP(secret, 6, SHA1()).generate(step).decode()
 
 
-def step_of(device: MfaDevice, code: str, now_s: float) -> int:
+def verify_code(device: MfaDevice, code: str, now_s: float) -> int:
     """Returns the time step of a currently valid code. Raises WrongCode otherwise."""
     middle = int(now_s // STEP_S) + device.ahead_steps
     for step in range(middle - SKEW_STEPS, middle + SKEW_STEPS + 1):
@@ -49,10 +49,10 @@ def step_of(device: MfaDevice, code: str, now_s: float) -> int:
 
 
 def _is_code(device: MfaDevice, code: str, step: int) -> bool:
-    return hmac.compare_digest(code_at(device.secret, step).encode(), code.encode())
+    return hmac.compare_digest(compute_code(device.secret, step).encode(), code.encode())
 
 
-def device_of(directory: Directory, name: str, user: str = "") -> MfaDevice:
+def get_device(directory: Directory, name: str, user: str = "") -> MfaDevice:
     """Returns the named device, which must belong to `user` if one is given. Raises NoSuchMfaDevice."""
     for device in directory.mfa_devices:
         if device.name == name and user in ("", device.user):
@@ -67,14 +67,14 @@ def add_device(directory: Directory, device: MfaDevice) -> Directory:
     if any(device.name.lower() == each.name.lower() for each in directory.mfa_devices):
         raise MfaDeviceExists(device.name)
     check_limit("MFA device", device.name, len(directory.mfa_devices), MAX_DEVICES)
-    return changed(directory, mfa_devices=(*directory.mfa_devices, device))
+    return next_version(directory, mfa_devices=(*directory.mfa_devices, device))
 
 
 def remove_device(directory: Directory, name: str) -> Directory:
-    device = device_of(directory, name)
+    device = get_device(directory, name)
     if device.user:
         raise MfaDeviceInUse(name, device.user)
-    return changed(
+    return next_version(
         directory, mfa_devices=tuple(each for each in directory.mfa_devices if each != device)
     )
 
@@ -84,7 +84,7 @@ def enable(
 ) -> Directory:
     """Assigns the device to the user, given two consecutive codes."""
     get_user(directory, user)
-    device = device_of(directory, name)
+    device = get_device(directory, name)
     if device.user:
         raise MfaDeviceInUse(name, device.user)
     check_limit(
@@ -98,19 +98,19 @@ def resync(
     directory: Directory, name: str, user: str, codes: tuple[str, str], *, now_s: float
 ) -> Directory:
     """Measures the device's clock offset from two consecutive codes."""
-    return _with_device(directory, _synchronized(device_of(directory, name, user), codes, now_s))
+    return _with_device(directory, _synchronized(get_device(directory, name, user), codes, now_s))
 
 
 def disable(directory: Directory, name: str, user: str) -> Directory:
     """Unassigns the device. Its used codes remain invalid."""
-    device = device_of(directory, name, user)
+    device = get_device(directory, name, user)
     return _with_device(directory, msgspec.structs.replace(device, user="", enabled_s=0.0))
 
 
 def use_code(directory: Directory, name: str, user: str, code: str, *, now_s: float) -> Directory:
     """Marks a code as used. Raises WrongCode if it is not valid."""
-    device = device_of(directory, name, user)
-    used_step = step_of(device, code, now_s)
+    device = get_device(directory, name, user)
+    used_step = verify_code(device, code, now_s)
     return _with_device(directory, msgspec.structs.replace(device, used_step=used_step))
 
 
@@ -126,4 +126,10 @@ def _synchronized(device: MfaDevice, codes: tuple[str, str], now_s: float) -> Mf
 
 
 def _with_device(directory: Directory, device: MfaDevice) -> Directory:
-    return changed(directory, mfa_devices=replaced(directory.mfa_devices, device))
+    return next_version(directory, mfa_devices=replace_by_name(directory.mfa_devices, device))
+
+
+# Former names, kept for code that imports them.
+step_of = verify_code
+device_of = get_device
+code_at = compute_code

@@ -19,7 +19,7 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from .evaluate import CompiledPolicy, load
+from .evaluate import CompiledPolicy, load_policy
 from .session import Session
 
 ACCOUNT_ID = "000000000000"  # the default account
@@ -75,8 +75,10 @@ class User(msgspec.Struct, frozen=True, kw_only=True):
     made_as: str = ""  # the owner name, if it differs from `name`
 
     @property
-    def first_name(self) -> str:
+    def stable_name(self) -> str:
         return self.made_as or self.name
+
+    first_name = stable_name  # former name
 
 
 class Group(msgspec.Struct, frozen=True, kw_only=True):
@@ -89,8 +91,10 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
     made_as: str = ""
 
     @property
-    def first_name(self) -> str:
+    def stable_name(self) -> str:
         return self.made_as or self.name
+
+    first_name = stable_name  # former name
 
 
 class MfaDevice(msgspec.Struct, frozen=True, kw_only=True):
@@ -139,7 +143,7 @@ def unique_id(prefix: str, account: str, name: str, created_s: float) -> str:
 def principal_id(account: str, holder: Holder) -> str:
     """Returns the unique id of a user, group or role, which a rename does not change."""
     prefix = {User: "AIDA", Group: "AGPA", Role: "AROA"}[type(holder)]
-    name = holder.name if isinstance(holder, Role) else holder.first_name
+    name = holder.name if isinstance(holder, Role) else holder.stable_name
     return unique_id(prefix, account, name, holder.created_s)
 
 
@@ -229,7 +233,7 @@ def unique_owner_name(user: User) -> str:
     return unique_id(f"{user.name}{_OWNER_SEPARATOR}", ACCOUNT_ID, user.name, user.created_s)
 
 
-def owner_shown(owner: str) -> str:
+def owner_display_name(owner: str) -> str:
     """Returns an owner's display name. Two owners may share one, but their canonical ids differ."""
     return owner.partition(_OWNER_SEPARATOR)[0]
 
@@ -251,11 +255,13 @@ class Principal(msgspec.Struct, frozen=True, kw_only=True):
         return self.kind is PrincipalKind.ROOT
 
     @property
-    def speaks_for_owner(self) -> bool:
+    def is_owner(self) -> bool:
         """Whether it is ``owner`` itself, rather than a user or role that creates objects on an account's behalf."""
         if self.kind is PrincipalKind.USER:
             return self.account == ACCOUNT_ID
         return self.kind in (PrincipalKind.ROOT, PrincipalKind.OWNER)
+
+    speaks_for_owner = is_owner  # former name
 
 
 ROOT = Principal(
@@ -265,7 +271,7 @@ ANONYMOUS = Principal(kind=PrincipalKind.ANONYMOUS)
 
 
 class Credential(msgspec.Struct, frozen=True, kw_only=True):
-    """An access key's secret and the principal that it authenticates, as ``lookup`` returns them."""
+    """An access key's secret and the principal that it authenticates, as ``find_credential`` returns them."""
 
     principal: Principal
     access_key_id: str
@@ -324,14 +330,14 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     @cached_property
     def canonical_index(self) -> Mapping[str, str]:
         """Names of users, and of the root, by canonical id."""
-        users = {canonical_id(user.first_name): user.name for user in self.users}
+        users = {canonical_id(user.stable_name): user.name for user in self.users}
         others = (ROOT.name, *self.account_index)
         return users | {canonical_id(name): name for name in others}
 
     @cached_property
     def owner_names(self) -> frozenset[str]:
         """All owner names and user names."""
-        firsts = (user.first_name for user in self.users)
+        firsts = (user.stable_name for user in self.users)
         return frozenset((ROOT.name, *self.user_index, *firsts, *self.account_index))
 
     @cached_property
@@ -363,7 +369,6 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     # ---- accounts -------------------------------------------------------------------------------
     @cached_property
     def account_index(self) -> Mapping[str, Account]:
-        """The other accounts by name."""
         return {account.name: account for account in self.accounts}
 
     @cached_property
@@ -387,7 +392,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return self.account if found is None else found.id
 
     @cached_property
-    def taken_keys(self) -> frozenset[str]:
+    def all_key_ids(self) -> frozenset[str]:
         """The ids of all access keys, of every account."""
         return frozenset(self.key_index).union(
             *(account.identities.key_index for account in self.accounts),
@@ -404,7 +409,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
                     name=user.name,
                     arn=iam_arn(self.account, "user", user.name, user.path),
                     account=self.account,
-                    owner=self.owner or user.first_name,
+                    owner=self.owner or user.stable_name,
                     key_policy=key.policy,
                 ),
                 access_key_id=key.id,
@@ -434,8 +439,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     # ---- policies -------------------------------------------------------------------------------
     @cached_property
-    def groups_of(self) -> Mapping[str, tuple[Group, ...]]:
-        """The groups of each user that is in one."""
+    def groups_by_user(self) -> Mapping[str, tuple[Group, ...]]:
         found: dict[str, list[Group]] = {}
         for group in self.groups:
             for member in group.members:
@@ -443,7 +447,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return {name: tuple(groups) for name, groups in found.items()}
 
     @cached_property
-    def own_facts(self) -> dict[str, Any]:
+    def principal_cache(self) -> dict[str, Any]:
         """The per-principal cache of ``iam.decide``."""
         return {}
 
@@ -458,13 +462,19 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         if found is None:
             holders: list[Holder] = [holder]
             if isinstance(holder, User):
-                holders += self.groups_of.get(holder.name, ())
+                holders += self.groups_by_user.get(holder.name, ())
             names = dict.fromkeys(name for each in holders for name in each.policies)
             documents = [self.policy_index[name].document for name in names]
             documents += [policy.document for each in holders for policy in each.inline]
-            found = self._compiled[key] = tuple(load(document) for document in documents)
+            found = self._compiled[key] = tuple(load_policy(document) for document in documents)
         return found
+
+    # Former names.
+    own_facts = property(lambda self: self.principal_cache)
+    taken_keys = property(lambda self: self.all_key_ids)
+    groups_of = property(lambda self: self.groups_by_user)
 
 
 # Former names, kept for code that imports them.
 owner_of_its_own = unique_owner_name
+owner_shown = owner_display_name

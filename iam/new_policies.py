@@ -5,7 +5,7 @@ Policies that are already stored still load and keep their meaning.
 
 from __future__ import annotations
 
-from .condition_keys import SetBy, setter_of
+from .condition_keys import KeySource, find_key_source
 from .conditions import compile_condition
 from .document import Condition, Document, Effect, PolicyKind, Statement, parse
 from .errors import MalformedPolicy
@@ -13,8 +13,8 @@ from .patterns import Context
 
 _SERVICES = ("s3", "iam", "sts", "admin", "*")  # the services that Holdfast implements
 _INAPPLICABLE_SETTERS = {
-    PolicyKind.RESOURCE: (SetBy.QUERY, SetBy.STS),
-    PolicyKind.TRUST: (SetBy.S3,),
+    PolicyKind.RESOURCE: (KeySource.QUERY, KeySource.STS),
+    PolicyKind.TRUST: (KeySource.S3,),
     PolicyKind.IDENTITY: (),
 }
 
@@ -41,8 +41,8 @@ def _covers_known_service(statement: Statement) -> bool:
 
 def _check(condition: Condition, document: Document, where: str) -> None:
     """Rejects a Deny that needs a condition key which no request has, because it would protect nothing."""
-    setter = setter_of(condition.key)
-    if setter is not SetBy.NOBODY and setter not in _INAPPLICABLE_SETTERS[document.kind]:
+    setter = find_key_source(condition.key)
+    if setter is not KeySource.NOBODY and setter not in _INAPPLICABLE_SETTERS[document.kind]:
         return
     compiled = compile_condition(
         condition.operator, condition.key, condition.values, variables=document.variables

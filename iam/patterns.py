@@ -24,7 +24,7 @@ Matcher: TypeAlias = Callable[[str], bool]
 ContextValue: TypeAlias = str | Sequence[str]
 
 
-class Wild(Enum):
+class Wildcard(Enum):
     ANY = auto()  # *
     ONE = auto()  # ?
 
@@ -35,10 +35,10 @@ class Variable:
     default: str | None
 
 
-Token: TypeAlias = str | Wild | Variable
+Token: TypeAlias = str | Wildcard | Variable
 
 
-def normal_key(key: str) -> str:
+def normalize_key(key: str) -> str:
     """Normalizes a condition key for comparison. Only a tag name, after the slash, is case-sensitive."""
     head, slash, tail = key.partition("/")
     return head.lower() + slash + tail
@@ -74,7 +74,7 @@ class Context:
         values = self._values
         if values is None:
             values = self._values = {
-                normal_key(name): (value,) if isinstance(value, str) else tuple(value)
+                normalize_key(name): (value,) if isinstance(value, str) else tuple(value)
                 for name, value in self._given.items()
             }
         found = values.get(key)
@@ -100,10 +100,10 @@ def parse_tokens(text: str, *, wildcards: bool, variables: bool) -> tuple[Token,
     return tuple(tokens)
 
 
-def parse_wildcards(text: str) -> list[str | Wild]:
+def parse_wildcards(text: str) -> list[str | Wildcard]:
     """Splits a pattern into literals and wildcards. ``${...}`` is plain text."""
     tokens = parse_tokens(text, wildcards=True, variables=False)
-    return [token for token in tokens if isinstance(token, str | Wild)]
+    return [token for token in tokens if isinstance(token, str | Wildcard)]
 
 
 def _add_text(tokens: list[Token], text: str, wildcards: bool) -> None:
@@ -112,9 +112,9 @@ def _add_text(tokens: list[Token], text: str, wildcards: bool) -> None:
         return
     for segment in re.split(r"([*?])", text):
         if segment == "*":
-            tokens.append(Wild.ANY)
+            tokens.append(Wildcard.ANY)
         elif segment == "?":
-            tokens.append(Wild.ONE)
+            tokens.append(Wildcard.ONE)
         elif segment:
             tokens.append(segment)
 
@@ -125,16 +125,16 @@ def _variable(body: str, text: str) -> Token:
     found = _VARIABLE_BODY.fullmatch(body)
     if found is None:
         raise MalformedPolicy(f"the variable ${{{body}}} in {text!r} is not a condition key")
-    return Variable(normal_key(found[1]), found[2])
+    return Variable(normalize_key(found[1]), found[2])
 
 
-def glob(tokens: Sequence[str | Wild]) -> Matcher:
+def glob(tokens: Sequence[str | Wildcard]) -> Matcher:
     """Returns a function that matches an entire value against literals and wildcards."""
     if all(isinstance(token, str) for token in tokens):
         return "".join(str(token) for token in tokens).__eq__
-    segments: list[list[str | Wild]] = [[]]
+    segments: list[list[str | Wildcard]] = [[]]
     for token in tokens:
-        if token is Wild.ANY:
+        if token is Wildcard.ANY:
             segments.append([])
         else:
             segments[-1].append(token)
@@ -146,12 +146,12 @@ def glob(tokens: Sequence[str | Wild]) -> Matcher:
     return _between_stars_with_marks(segments)
 
 
-def _single_segment(segment: Sequence[str | Wild]) -> Matcher:
+def _single_segment(segment: Sequence[str | Wildcard]) -> Matcher:
     pattern = re.compile(_expression(segment), re.DOTALL)
     return lambda value: pattern.fullmatch(value) is not None
 
 
-def _expression(segment: Sequence[str | Wild]) -> str:
+def _expression(segment: Sequence[str | Wildcard]) -> str:
     return "".join(re.escape(token) if isinstance(token, str) else "." for token in segment)
 
 
@@ -176,7 +176,7 @@ def _between_stars(texts: Sequence[str]) -> Matcher:
     return matches
 
 
-def _between_stars_with_marks(segments: Sequence[Sequence[str | Wild]]) -> Matcher:
+def _between_stars_with_marks(segments: Sequence[Sequence[str | Wildcard]]) -> Matcher:
     # "?" matches exactly one character, so each segment still has a fixed length.
     first = re.compile(_expression(segments[0]), re.DOTALL)
     last = re.compile(_expression(segments[-1]), re.DOTALL)
@@ -236,14 +236,14 @@ class Pattern:
         """Returns whether the pattern has an unverified variable and would match for some values of its variables."""
         if set(self.variables).isdisjoint(context.get(UNVERIFIED)):
             return False
-        tokens = (Wild.ANY if isinstance(token, Variable) else token for token in self._tokens)
+        tokens = (Wildcard.ANY if isinstance(token, Variable) else token for token in self._tokens)
         return _resolved_glob(tuple(tokens))(value)
 
     def resolve(self, context: Context) -> Matcher | None:
         """Returns the matcher for one request, or None if a variable does not have exactly one verified value."""
         if self._static is not None:
             return self._static
-        tokens: list[str | Wild] = []
+        tokens: list[str | Wildcard] = []
         for token in self._tokens:
             if not isinstance(token, Variable):
                 tokens.append(token)
@@ -258,3 +258,8 @@ class Pattern:
             else:
                 return None
         return _resolved_glob(tuple(tokens))
+
+
+# Former names, kept for code that imports them.
+normal_key = normalize_key
+Wild = Wildcard

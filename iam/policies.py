@@ -9,14 +9,14 @@ import msgspec
 
 from .directory import (
     OTHER_NAME,
-    changed,
     check_limit,
     check_name,
     check_path,
-    holder_of,
-    replaced,
-    with_holder,
-    without,
+    get_holder,
+    next_version,
+    remove_name,
+    replace_by_name,
+    replace_holder,
 )
 from .errors import (
     NoSuchInlinePolicy,
@@ -40,8 +40,8 @@ def put_policy(directory: Directory, name: str, document: str | bytes) -> Direct
     check_name(OTHER_NAME, "policy", name)
     text = parse_new(document).text
     if name in directory.policy_index:
-        old = stored_policy(directory, name)
-        return with_policy(directory, msgspec.structs.replace(old, document=text))
+        old = get_custom_policy(directory, name)
+        return replace_policy(directory, msgspec.structs.replace(old, document=text))
     return add_policy(directory, Policy(name=name, document=text))
 
 
@@ -51,13 +51,13 @@ def add_policy(directory: Directory, policy: Policy) -> Directory:
         raise PolicyExists(policy.name)
     check_limit("policy", policy.name, len(directory.policies), MAX_POLICIES)
     _check_policy(policy)
-    return changed(directory, policies=(*directory.policies, policy))
+    return next_version(directory, policies=(*directory.policies, policy))
 
 
-def with_policy(directory: Directory, policy: Policy) -> Directory:
+def replace_policy(directory: Directory, policy: Policy) -> Directory:
     """Replaces the stored policy of the same name, after validating its new documents."""
-    _check_policy(policy, stored_policy(directory, policy.name))
-    return changed(directory, policies=replaced(directory.policies, policy))
+    _check_policy(policy, get_custom_policy(directory, policy.name))
+    return next_version(directory, policies=replace_by_name(directory.policies, policy))
 
 
 def _check_policy(policy: Policy, old: Policy | None = None) -> None:
@@ -73,14 +73,14 @@ def _documents(policy: Policy) -> tuple[str, ...]:
 
 
 def remove_policy(directory: Directory, name: str) -> Directory:
-    stored_policy(directory, name)
+    get_custom_policy(directory, name)
     users, groups, roles = (
         tuple(holder.name for holder in holders if _has(holder, name))
         for holders in (directory.users, directory.groups, directory.roles)
     )
     if users or groups or roles:
         raise PolicyInUse(name, users, groups, roles)
-    return changed(directory, policies=tuple(p for p in directory.policies if p.name != name))
+    return next_version(directory, policies=tuple(p for p in directory.policies if p.name != name))
 
 
 def _has(holder: Holder, policy: str) -> bool:
@@ -95,11 +95,11 @@ def attach(
     """Attaches a policy to one user, group or role. Does nothing if it is already attached."""
     if policy not in directory.policy_index:
         raise NoSuchPolicy(policy)
-    holder = holder_of(directory, user=user, group=group, role=role)
+    holder = get_holder(directory, user=user, group=group, role=role)
     if policy in holder.policies:
         return directory
     check_limit("attached policy", holder.name, len(holder.policies), MAX_ATTACHED)
-    return with_holder(
+    return replace_holder(
         directory, msgspec.structs.replace(holder, policies=(*holder.policies, policy))
     )
 
@@ -109,38 +109,37 @@ def detach(
 ) -> Directory:
     if policy not in directory.policy_index:
         raise NoSuchPolicy(policy)
-    holder = holder_of(directory, user=user, group=group, role=role)
+    holder = get_holder(directory, user=user, group=group, role=role)
     if policy not in holder.policies:
         raise NotAttached(policy, holder.name)
-    return with_holder(
-        directory, msgspec.structs.replace(holder, policies=without(holder.policies, policy))
+    return replace_holder(
+        directory, msgspec.structs.replace(holder, policies=remove_name(holder.policies, policy))
     )
 
 
 def put_inline(directory: Directory, holder: Holder, name: str, document: str | bytes) -> Directory:
-    """Creates or replaces an inline policy of a user, group or role."""
     check_name(OTHER_NAME, "policy", name)
     others = tuple(policy for policy in holder.inline if policy.name != name)
     check_limit("inline policy", holder.name, len(others), MAX_INLINE)
     policy = InlinePolicy(name=name, document=parse_new(document).text)
-    return with_holder(directory, msgspec.structs.replace(holder, inline=(*others, policy)))
+    return replace_holder(directory, msgspec.structs.replace(holder, inline=(*others, policy)))
 
 
 def remove_inline(directory: Directory, holder: Holder, name: str) -> Directory:
     others = tuple(policy for policy in holder.inline if policy.name != name)
     if len(others) == len(holder.inline):
         raise NoSuchInlinePolicy(name, holder.name)
-    return with_holder(directory, msgspec.structs.replace(holder, inline=others))
+    return replace_holder(directory, msgspec.structs.replace(holder, inline=others))
 
 
 def set_boundary(directory: Directory, holder: User | Role, policy: str) -> Directory:
     """Sets the permissions boundary of a user or role, or removes it if `policy` is ""."""
     if policy and policy not in directory.policy_index:
         raise NoSuchPolicy(policy)
-    return with_holder(directory, msgspec.structs.replace(holder, boundary=policy))
+    return replace_holder(directory, msgspec.structs.replace(holder, boundary=policy))
 
 
-def stored_policy(directory: Directory, name: str) -> Policy:
+def get_custom_policy(directory: Directory, name: str) -> Policy:
     """Returns a policy that may be changed. Raises PolicyIsBuiltIn or NoSuchPolicy."""
     policy = directory.policy_index.get(name)
     if policy is None:
@@ -148,3 +147,8 @@ def stored_policy(directory: Directory, name: str) -> Policy:
     if policy.built_in:
         raise PolicyIsBuiltIn(name)
     return policy
+
+
+# Former names, kept for code that imports them.
+with_policy = replace_policy
+stored_policy = get_custom_policy

@@ -43,11 +43,11 @@ class CompiledPrincipals:
         self._negated, self._everyone = principals.negated, principals.everyone
         ids = dict(principals.ids)
         named = [text for kind, text in principals.entries if kind == "AWS"]
-        accounts = {account for text in named if (account := whole_account(text))}
+        accounts = {account for text in named if (account := parse_account_principal(text))}
         names = {entry for entry in principals.entries if entry[1] not in ids}
         names |= {("AWS", f"arn:aws:iam::{account}:root") for account in accounts}
         if principals.negated:
-            below = [text for text in named if not whole_account(text)]
+            below = [text for text in named if not parse_account_principal(text)]
             accounts -= {account_of(text) for text in below}
             for role in [text for text in below if _has_listed_session(text, below)]:
                 names.discard(("AWS", role))
@@ -81,7 +81,7 @@ def account_of(arn: str) -> str:
     return parts[4] if len(parts) == 6 else ""
 
 
-def whole_account(text: str) -> str:
+def parse_account_principal(text: str) -> str:
     """Returns the account id if the entry names an entire account, otherwise ""."""
     if text.isdigit():
         return text
@@ -89,7 +89,10 @@ def whole_account(text: str) -> str:
 
 
 def _has_listed_session(role: str, named: Iterable[str]) -> bool:
-    """Returns whether a session of the role is also listed."""
     _, is_role, path = role.partition(":role/")
     session = f":{account_of(role)}:assumed-role/{path.rpartition('/')[2]}/"
     return bool(is_role) and any(session in text for text in named)
+
+
+# Former names, kept for code that imports them.
+whole_account = parse_account_principal

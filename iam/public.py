@@ -11,7 +11,7 @@ import ipaddress
 import re
 
 from .document import Condition, Document, Effect, Statement
-from .patterns import normal_key
+from .patterns import normalize_key
 
 _FIXED_KEYS = frozenset(
     {
@@ -42,7 +42,7 @@ def _allows_everyone(statement: Statement) -> bool:
 
 
 def _fixes_callers(condition: Condition) -> bool:
-    key = normal_key(condition.key)
+    key = normalize_key(condition.key)
     if condition.operator == "IpAddress" and key == "aws:sourceip":
         networks = (ipaddress.ip_network(value, strict=False) for value in condition.values)
         return all(net.prefixlen >= _NARROWEST_PREFIX[net.version] for net in networks)

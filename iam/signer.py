@@ -9,10 +9,10 @@ from .canonical import (
     MAX_EXPIRES_S,
     TERMINATOR,
     UNSIGNED_PAYLOAD,
-    amz_date,
     canonical_path,
     canonical_request,
     encode_query,
+    format_amz_date,
     sign_string,
     signing_key,
     string_to_sign,
@@ -45,7 +45,7 @@ def sign_headers(
     ``encode_pairs``. ``headers`` must include the host. ``payload_sha256`` is the body's hex digest or one of the
     payload constants.
     """
-    when = amz_date(now_s)
+    when = format_amz_date(now_s)
     added = {"x-amz-date": when, "x-amz-content-sha256": payload_sha256}
     if session_token:
         added["x-amz-security-token"] = session_token
@@ -83,7 +83,7 @@ def presign(
     """
     if not 1 <= expires_s <= MAX_EXPIRES_S:
         raise ValueError(f"expires_s must be 1..{MAX_EXPIRES_S}, not {expires_s}")
-    when = amz_date(now_s)
+    when = format_amz_date(now_s)
     scope = f"{when[:8]}/{region}/{service}/{TERMINATOR}"
     signed = {name.lower(): value for name, value in (headers or {}).items()} | {"host": host}
     pairs = [

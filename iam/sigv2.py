@@ -12,7 +12,7 @@ import base64
 import hmac
 from urllib.parse import unquote
 
-from .canonical import iso_date
+from .canonical import format_iso_date
 from .claim import V2_MESSAGE, Authentication, RequestParts, signature_mismatch
 from .errors import AuthError
 
@@ -44,7 +44,7 @@ def verify(auth: Authentication, parts: RequestParts, secret_key: str, now_s: fl
         raise AuthError(
             "AccessDenied",
             "Request has expired",
-            {"Expires": iso_date(auth.expires_at_s), "ServerTime": iso_date(now_s)},
+            {"Expires": format_iso_date(auth.expires_at_s), "ServerTime": format_iso_date(now_s)},
         )
     text = _string_to_sign(auth, parts, parts.raw_path)
     signed = [text]

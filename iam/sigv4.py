@@ -20,8 +20,8 @@ from .canonical import (
     canonical_path,
     canonical_query,
     canonical_request,
-    date_seconds,
-    iso_date,
+    format_iso_date,
+    parse_amz_date,
     sign_string,
     signing_key,
     string_to_sign,
@@ -34,7 +34,7 @@ from .claim import (
     content_sha256_mismatch,
     signature_mismatch,
 )
-from .claim_parser import bad_query, malformed, parse
+from .claim_parser import header_error, parse, query_error
 from .errors import AuthError
 from .post_policy import PostPolicy, parse_post_form, verify_post_policy
 from .signer import encode_pairs, presign, sign_headers
@@ -89,7 +89,7 @@ def verify(
     body itself is checked by the caller against ``auth.payload_sha256``, or by a ChunkedDecoder seeded with the
     result.
     """
-    if auth.by_version_2:
+    if auth.is_sigv2:
         sigv2.verify(auth, parts, secret_key, now_s)
         return Verified(b"", "")  # version 2 does not sign chunks
     presigned = auth.kind is AuthKind.PRESIGNED
@@ -147,13 +147,13 @@ def _check_scope(auth: Authentication, region: str, service: str, presigned: boo
     else:
         return
     if presigned:
-        raise bad_query(f"Error parsing the X-Amz-Credential parameter; {message}", details)
-    raise malformed(message, details)
+        raise query_error(f"Error parsing the X-Amz-Credential parameter; {message}", details)
+    raise header_error(message, details)
 
 
 def _check_time(auth: Authentication, now_s: float, skew_s: float, presigned: bool) -> None:
     try:
-        when_s = date_seconds(auth.amz_date)
+        when_s = parse_amz_date(auth.amz_date)
     except (ValueError, OverflowError):
         raise AuthError(
             "AccessDenied", "AWS authentication requires a valid Date or x-amz-date header"
@@ -165,7 +165,7 @@ def _check_time(auth: Authentication, now_s: float, skew_s: float, presigned: bo
                 "The difference between the request time and the current time is too large.",
                 {
                     "RequestTime": auth.amz_date,
-                    "ServerTime": iso_date(now_s),
+                    "ServerTime": format_iso_date(now_s),
                     "MaxAllowedSkewMilliseconds": str(round(skew_s * 1000)),
                 },
             )
@@ -174,7 +174,7 @@ def _check_time(auth: Authentication, now_s: float, skew_s: float, presigned: bo
         raise AuthError(
             "AccessDenied",
             "Request is not yet valid",
-            {"X-Amz-Date": auth.amz_date, "ServerTime": iso_date(now_s)},
+            {"X-Amz-Date": auth.amz_date, "ServerTime": format_iso_date(now_s)},
         )
     if now_s > when_s + auth.expires_s:
         raise AuthError(
@@ -182,8 +182,8 @@ def _check_time(auth: Authentication, now_s: float, skew_s: float, presigned: bo
             "Request has expired",
             {
                 "X-Amz-Expires": str(auth.expires_s),
-                "Expires": iso_date(when_s + auth.expires_s),
-                "ServerTime": iso_date(now_s),
+                "Expires": format_iso_date(when_s + auth.expires_s),
+                "ServerTime": format_iso_date(now_s),
             },
         )
 

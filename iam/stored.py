@@ -15,7 +15,7 @@ import msgspec
 
 from .document import DIALECT, PolicyKind
 from .errors import CorruptDirectory, MalformedPolicy
-from .evaluate import load
+from .evaluate import load_policy
 from .model import Directory, Group
 
 FORMAT = 4
@@ -35,10 +35,10 @@ class _StoredDirectory(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def encode(directory: Directory) -> bytes:
-    return msgspec.msgpack.encode({"format": format_of(directory), "directory": directory})
+    return msgspec.msgpack.encode({"format": required_format(directory), "directory": directory})
 
 
-def format_of(directory: Directory) -> int:
+def required_format(directory: Directory) -> int:
     """Returns the oldest format that can represent the directory."""
     if any(_has_dialect(each) for each in directory.identities.values()):
         return 4
@@ -135,7 +135,7 @@ def _check(directory: Directory) -> None:
 
 def _check_document(name: str, text: str, kind: PolicyKind = PolicyKind.IDENTITY) -> None:
     try:
-        load(text, kind)
+        load_policy(text, kind)
     except MalformedPolicy as error:
         raise CorruptDirectory(f"the policy {name!r} is malformed: {error}") from None
 
@@ -146,3 +146,7 @@ def _check_unique(kind: str, names: Iterable[str]) -> None:
         if name in seen:
             raise CorruptDirectory(f"duplicate {kind} {name!r}")
         seen.add(name)
+
+
+# Former names, kept for code that imports them.
+format_of = required_format

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable
 from functools import lru_cache
 
-from ..aliases import actions_behind
+from ..aliases import expand_admin_actions
 from ..conditions import compile_condition
 from ..document import Condition, Effect, PolicyKind, Statement
 from ..patterns import (
@@ -15,9 +15,9 @@ from ..patterns import (
     UNVERIFIED,
     Context,
     Matcher,
-    Wild,
+    Wildcard,
     glob,
-    normal_key,
+    normalize_key,
     parse_wildcards,
 )
 from .actions import S3_ACTIONS, counterparts, is_administrative, service_of
@@ -136,7 +136,7 @@ def _is_native(action: str) -> bool:
 def _native(actions: Iterable[str]) -> Matcher:
     """Returns a matcher for Holdfast's actions in lower case, with their other names."""
     named = [each.lower() for each in actions]
-    return _any_of((*named, *actions_behind(_any_of(named))))
+    return _any_of((*named, *expand_admin_actions(_any_of(named))))
 
 
 def _any_of(patterns: Iterable[str]) -> Matcher:
@@ -151,7 +151,7 @@ def _bytewise(text: str) -> str:
 
 @lru_cache(maxsize=RESOLVED_KEPT)
 def _matcher(pieces: tuple[tuple[str, bool], ...]) -> Matcher:
-    tokens: list[str | Wild] = []
+    tokens: list[str | Wildcard] = []
     for text, is_value in pieces:
         tokens += [_bytewise(text)] if is_value else parse_wildcards(_bytewise(text))
     return glob(tokens)
@@ -162,13 +162,13 @@ class _PatternWithVariables:
 
     def __init__(self, text: str) -> None:
         self._parts = VARIABLE.split(text)  # alternating text and variable names
-        self.keys = [normal_key(name) for name in self._parts[1::2] if is_variable(name)]
+        self.keys = [normalize_key(name) for name in self._parts[1::2] if is_variable(name)]
 
     def _pieces(self, values: Context) -> tuple[tuple[str, bool], ...]:
         """Returns each segment of the text, and whether it is the value of a variable."""
         pieces = [(self._parts[0], False)]
         for name, after in zip(self._parts[1::2], self._parts[2::2], strict=True):
-            found = values.get(normal_key(name)) if is_variable(name) else ()
+            found = values.get(normalize_key(name)) if is_variable(name) else ()
             known = len(found) == 1 and bool(found[0])
             pieces += [(found[0] if known else f"${{{name}}}", known), (after, False)]
         return tuple(pieces)
@@ -184,7 +184,7 @@ class _Condition:
     """A condition with MinIO's rules: negation covers all values, and a missing number or date never matches."""
 
     def __init__(self, condition: Condition) -> None:
-        self.key = normal_key(condition.key)
+        self.key = normalize_key(condition.key)
         quantifier, _, operator = condition.operator.rpartition(":")
         self._for_all = quantifier == "ForAllValues"
         self._if_exists = operator.endswith("IfExists")

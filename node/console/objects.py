@@ -12,7 +12,7 @@ from fastapi.responses import Response
 from pydantic import BaseModel, Json
 
 from iam.errors import AuthError
-from iam.model import owner_shown
+from iam.model import owner_display_name
 from node import limits
 from node.admin_api import models
 from node.admin_api.access import AccessControl, Requester
@@ -48,7 +48,7 @@ def add_bucket_routes(router: APIRouter, services: Services, access: AccessContr
             request.scope, requester.caller, new.name, deadline=request_deadline(request)
         )
         return models.Bucket(
-            name=made.name, created_s=made.created_s, owner=owner_shown(made.owner)
+            name=made.name, created_s=made.created_s, owner=owner_display_name(made.owner)
         )
 
     @router.get("/buckets/{bucket}")

@@ -101,7 +101,6 @@ def action_condition_keys(call: Call, row: Action) -> dict[str, Any]:
 
 
 def target_resource_arn(call: Call, row: Action) -> str:
-    """Returns the ARN of the resource that the action targets."""
     on, directory = row.resource, call.identities
     if on == "":
         for kind, name in _CREATED.get(row.name, {}).items():

@@ -84,7 +84,7 @@ def group(directory: Directory, found: Group) -> Element:
 
 def role(directory: Directory, found: Role, cluster: Directory) -> Element:
     """Describes a role. `cluster` is the directory of all accounts, in which trusted principals are looked up."""
-    trust = ids.shown(cluster, found.trust, found.principals or ())
+    trust = ids.refresh_principal_names(cluster, found.trust, found.principals or ())
     return {
         **_holder("Role", directory, found),
         "AssumeRolePolicyDocument": policy_text(trust),

@@ -8,7 +8,7 @@ from typing import Protocol
 
 from iam.corrections import correction
 from iam.errors import AuthError
-from iam.imports import ImportStep, Outdated, Plan, plan
+from iam.imports import ImportPlan, ImportStep, Outdated, plan_import
 from iam.model import Directory
 from node.errors import CodedError
 from node.identity import minio_archive
@@ -47,8 +47,8 @@ async def import_archive(
     """
     export, problems = minio_archive.read(archive)
 
-    def planned(directory: Directory) -> Plan:
-        return plan(
+    def planned(directory: Directory) -> ImportPlan:
+        return plan_import(
             directory, export, root=root, root_key=identities.root_key, now_s=identities.now_s
         )
 
@@ -70,7 +70,7 @@ async def correct_imported_policies(
     """Replaces the policies of the archive that are stored as an earlier version translated them, in one change."""
     export, _ = minio_archive.read(archive)
 
-    def planned(directory: Directory) -> Plan:
+    def planned(directory: Directory) -> ImportPlan:
         return correction(directory, export, root=root, now_s=identities.now_s)
 
     found = _permitted(identities, planned(identities.directory))
@@ -81,7 +81,7 @@ async def correct_imported_policies(
     )
 
 
-def _permitted(identities: AuthorizedDirectory, found: Plan) -> Plan:
+def _permitted(identities: AuthorizedDirectory, found: ImportPlan) -> ImportPlan:
     for step in found.deeds:
         if not identities.may(step.action, **step.given):
             raise AuthError(
@@ -91,7 +91,7 @@ def _permitted(identities: AuthorizedDirectory, found: Plan) -> Plan:
 
 
 async def _apply(
-    identities: AuthorizedDirectory, found: Plan, planned: Callable[[Directory], Plan]
+    identities: AuthorizedDirectory, found: ImportPlan, planned: Callable[[Directory], ImportPlan]
 ) -> None:
     def modify(directory: Directory) -> Directory:
         again = planned(directory)

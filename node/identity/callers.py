@@ -26,9 +26,9 @@ class Caller:
         return self.principal.owner
 
     @property
-    def speaks_for_owner(self) -> bool:
+    def is_owner(self) -> bool:
         """Whether the caller is the owner itself rather than a user or role in the owner's account."""
-        return self.principal.speaks_for_owner
+        return self.principal.is_owner
 
 
 ANONYMOUS_CALLER = Caller(access_key="", name="", anonymous=True)

@@ -90,6 +90,6 @@ class DirectoryChanges:
     ) -> Directory:
         """Applies `modify` to one account's identities and returns the result."""
         changed = await self._replica.change(
-            lambda directory: accounts.within(directory, account, modify), deadline=deadline
+            lambda directory: accounts.modify_account(directory, account, modify), deadline=deadline
         )
         return changed.identities[account]

@@ -25,7 +25,7 @@ from typing import TypeVar
 import msgspec
 
 from iam.errors import CorruptDirectory, SealBroken, WrongSecret
-from iam.ids import roles_by_id
+from iam.ids import bind_trust_policies
 from iam.model import Directory
 from iam.secrets import KEY_BYTES, NONCE_BYTES, derive_kek, open_sealed, seal, unwrap_key, wrap_key
 from iam.stored import decode as decode_directory
@@ -149,7 +149,7 @@ class DirectoryCipher:
         plain = open_sealed(data_key, stored.sealed, self._aad)
         current = any(wrap.kek_id == self._current for wrap in stored.wraps)
         return DecryptedDirectory(
-            roles_by_id(decode_directory(plain)), data_key, mine and not current
+            bind_trust_policies(decode_directory(plain)), data_key, mine and not current
         )
 
     def _unwrap(self, stored: _StoredDirectory) -> bytes | None:

@@ -40,7 +40,6 @@ class KeyUsageTracker:
         self._persisted: dict[str, KeyUse] = {}  # the document as this node last read it
 
     def note(self, access_key: str, service: str, region: str) -> None:
-        """Records that a request was correctly signed with the key."""
         now_s = int(self._clock.now())
         last = self._local.get(access_key)
         if last is None or abs(now_s - last.at_s) >= KEY_USE_RECORD_INTERVAL_S:

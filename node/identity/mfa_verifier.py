@@ -30,19 +30,19 @@ class MfaVerifier:
         now_s = self._clock.now()
         key = account, device
         known = (await self._replica.current(deadline=deadline)).directory.identities[account]
-        stored = mfa.device_of(known, device, user)
+        stored = mfa.get_device(known, device, user)
         count, last_s = self._failures.get(key, (0, 0.0))
         if count >= limits.MAX_MFA_FAILURES and self._clock.monotonic() < last_s + MFA_BACKOFF_S:
             raise WrongCode(device)
         try:
-            mfa.step_of(stored, code, now_s)  # a wrong code causes no write
+            mfa.verify_code(stored, code, now_s)  # a wrong code causes no write
         except WrongCode:
             if len(self._failures) >= MAX_TRACKED_DEVICES:
                 self._failures.pop(next(iter(self._failures)))
             self._failures[key] = count + 1, self._clock.monotonic()
             raise
         await self._replica.change(
-            lambda directory: accounts.within(
+            lambda directory: accounts.modify_account(
                 directory,
                 account,
                 lambda inside: mfa.use_code(inside, device, user, code, now_s=now_s),

@@ -15,10 +15,10 @@ from typing import Annotated, Any, TypeVar
 
 import msgspec
 
-from iam.canonical import iso_date
+from iam.canonical import format_iso_date
 from iam.errors import DirectoryError
 from iam.foreign_policies import built_in_shown, inherits
-from iam.imports import SAME, Export, ForeignGroup, ForeignKey, ForeignUser
+from iam.imports import SAME, ForeignGroup, ForeignKey, ForeignUser, IamExport
 from iam.model import BUILT_IN_POLICIES, AccessKey, Directory, Holder, InlinePolicy, KeyStatus, User
 from node.model.archives import InvalidArchive, pack, unpack
 
@@ -63,7 +63,7 @@ class _Key(msgspec.Struct, rename="camel"):
     description: str = ""
 
 
-def read(raw: bytes) -> tuple[Export, tuple[str, ...]]:
+def read(raw: bytes) -> tuple[IamExport, tuple[str, ...]]:
     """Returns the archive's identities and a list of unknown or missing files. Raises InvalidArchive."""
     files: dict[str, str] = {}
     problems = []
@@ -87,7 +87,7 @@ def read(raw: bytes) -> tuple[Export, tuple[str, ...]]:
     of_users, of_groups = _read(files, _OF_USERS, _Mapping), _read(files, _OF_GROUPS, _Mapping)
     groups = _read(files, _GROUPS, _Group)
     others = {**_read(files, _OF_OTHERS, _Mapping), **of_users}.keys() - users.keys()
-    found = Export(
+    found = IamExport(
         policies=_read(files, _POLICIES, dict[str, Any]),
         users={
             name: ForeignUser(secret=user.secret_key, enabled=_is_on(name, user.status))
@@ -246,5 +246,5 @@ def _key_out(user: User, key: AccessKey) -> dict[str, Any]:
         "status": "on" if key.status is KeyStatus.ACTIVE else "off",
         "name": key.title,
         "description": key.description,
-        "expiration": iso_date(key.expires_s),
+        "expiration": format_iso_date(key.expires_s),
     }

@@ -22,7 +22,7 @@ from jwt.types import Options
 from iam.condition_keys import CLAIMS
 from iam.errors import AuthError
 from iam.model import Provider
-from iam.patterns import UNVERIFIED, normal_key
+from iam.patterns import UNVERIFIED, normalize_key
 from node import limits
 from node.errors import HoldfastError, Unavailable
 from node.guard.guard import Guard
@@ -228,7 +228,7 @@ def _identity(provider: Provider, claims: Mapping[str, Any]) -> WebIdentity:
         f"{provider.name}:{name}": _packed(texts) for name, texts in values.items() if texts
     }
     if values["email"] and email_is_unverified(claims):
-        conditions[UNVERIFIED] = normal_key(f"{provider.name}:email")
+        conditions[UNVERIFIED] = normalize_key(f"{provider.name}:email")
     tags = _tags(claims.get(_TAGS))
     return WebIdentity(
         provider=provider,

@@ -30,7 +30,7 @@ from iam.actions import new_policy_warnings
 from iam.errors import IamError, LimitExceeded, NodesTooOld
 from iam.ids import assign_owner_names
 from iam.model import Directory
-from iam.stored import format_of
+from iam.stored import required_format
 from node import limits
 from node.buckets.system_documents import Document, DocumentConflict, Documents
 from node.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES
@@ -383,7 +383,7 @@ class DirectoryReplica:
 
     def _check_level(self, old: Directory, new: Directory) -> None:
         """Rejects a format that some nodes cannot read, because they could then authenticate only root."""
-        if (needed := format_of(new)) > format_of(old):
+        if (needed := required_format(new)) > required_format(old):
             self.require_level({2: IDENTITIES, 3: KEYS, 4: MINIO_POLICIES}[needed])
 
     def require_level(self, level: int) -> None:
@@ -419,7 +419,6 @@ def encode_announcement(version: int) -> bytes:
 
 
 def confirms_version(answer: bytes, version: int) -> bool:
-    """Returns whether a peer's response confirms that it has applied the version."""
     return decode_announcement(answer) >= version
 
 

@@ -185,14 +185,14 @@ class Identity:
     async def store_uses(self, *, deadline: float) -> None:
         """Stores the times at which keys were last used on this node. Runs as a background job."""
         directory = await self.directory(deadline=deadline)
-        await self.uses.store(directory.taken_keys, deadline=deadline)
+        await self.uses.store(directory.all_key_ids, deadline=deadline)
 
     def _find(self, known: DirectorySnapshot, access_key: str) -> Credential | None:
         if self._callers_of is not known:
             self._callers, self._callers_of = {}, known
         found = self._callers.get(access_key)
         if found is None:
-            credential = decide.lookup(known.directory, access_key)
+            credential = decide.find_credential(known.directory, access_key)
             if credential is None:
                 return None
             principal = credential.principal
@@ -229,7 +229,6 @@ class Identity:
         )
 
     def has_minio_policy(self, caller: Caller) -> bool:
-        """Returns whether one of the caller's policies is in MinIO's dialect."""
         return decide.has_minio_policy(self._directory, caller.principal)
 
     def check_dialect_level(self) -> None:
@@ -237,7 +236,6 @@ class Identity:
         self.replica.require_level(MINIO_POLICIES)
 
     def account_of(self, owner: str) -> str:
-        """Returns the id of the account that a bucket or object owner belongs to."""
         return self._directory.account_of(owner)
 
     @property
@@ -255,15 +253,15 @@ class Identity:
     ) -> ids.ResolvedPrincipals:
         """Resolves a policy's principals to ids. Raises Unavailable if the directory cannot be read."""
         known = await self.replica.current(deadline=deadline)
-        found = ids.named_in(known.directory, document)
+        found = ids.resolve_principals(known.directory, document)
         if found.missing:  # another node may have just created them
             known = await self.replica.newest(deadline=deadline)
-            found = ids.named_in(known.directory, document)
+            found = ids.resolve_principals(known.directory, document)
         return found
 
     def policy_shown(self, text: str, principals: Ids) -> str:
         """Returns the policy with the current names of its principals."""
-        return ids.shown(self._directory, text, principals)
+        return ids.refresh_principal_names(self._directory, text, principals)
 
     async def name_of(self, canonical_id: str, *, deadline: float) -> str:
         """Returns the name for a canonical id, or "". Raises Unavailable if the directory cannot be read."""

@@ -23,7 +23,7 @@ from iam.secrets import (
     access_key_id,
     secret_key,
 )
-from iam.session import Session, open_session, proof_of, seal_session
+from iam.session import Session, compute_parent_mac, open_session, seal_session
 from node.identity.callers import Caller, Credential
 from node.identity.replica import DirectoryReplica
 from node.runtime.interfaces import Clock, Rng
@@ -64,7 +64,7 @@ class Sessions:
                 session,
                 mfa_s=mfa_s,
                 parent=caller.access_key,
-                proof=proof_of(parent.secret, session.access_key_id),
+                proof=compute_parent_mac(parent.secret, session.access_key_id),
             )
         )
 
@@ -145,7 +145,9 @@ class Sessions:
             parent = await self._find(session.parent, deadline=deadline)
         except AuthError:
             raise _invalid() from None
-        if not hmac.compare_digest(session.proof, proof_of(parent.secret, session.access_key_id)):
+        if not hmac.compare_digest(
+            session.proof, compute_parent_mac(parent.secret, session.access_key_id)
+        ):
             raise _invalid()
         principal = msgspec.structs.replace(
             parent.caller.principal, session=session, mfa_s=session.mfa_s

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from iam.canonical import iso_date
+from iam.canonical import format_iso_date
 from node.admin_api import models
 from node.buckets.quota import quota_of, set_quota
 from node.errors import Unavailable
@@ -150,7 +150,7 @@ async def usage(call: MinioAdminRequest) -> Any:
         return sum(map(count, found.values()))
 
     return {
-        "lastUpdate": iso_date(call.services.clock.now()),
+        "lastUpdate": format_iso_date(call.services.clock.now()),
         "objectsCount": every(lambda each: each.objects),
         "objectsTotalSize": every(lambda each: each.size_bytes),
         "bucketsCount": len(names),

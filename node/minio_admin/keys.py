@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from iam import directory as ops
-from iam.canonical import iso_date
+from iam.canonical import format_iso_date
 from iam.errors import NoSuchAccessKey
 from iam.foreign_policies import inherits, is_empty, shown
 from iam.model import AccessKey, Directory, Holder, KeyStatus, PrincipalKind, User
@@ -77,7 +77,7 @@ async def add(call: MinioAdminRequest) -> Any:
         "credentials": {
             "accessKey": key.id,
             "secretKey": key.secret,
-            "expiration": iso_date(key.expires_s),
+            "expiration": format_iso_date(key.expires_s),
         }
     }
 
@@ -149,7 +149,7 @@ def _shown(owner: User, key: AccessKey) -> dict[str, Any]:
         "accessKey": key.id,
         "name": key.title,
         "description": key.description,
-        "expiration": iso_date(key.expires_s),
+        "expiration": format_iso_date(key.expires_s),
     }
 
 
@@ -190,7 +190,7 @@ async def get_key(call: MinioAdminRequest) -> Any:
     return {
         **_shown(owner, key),
         # In a list, clients read 1970 as "never". Here they would show it as a date.
-        "expiration": iso_date(key.expires_s) if key.expires_s else None,
+        "expiration": format_iso_date(key.expires_s) if key.expires_s else None,
         "AccessKey": key.id,
         "policy": policy,
         "userType": "Service Account",
@@ -201,7 +201,7 @@ async def get_key(call: MinioAdminRequest) -> Any:
 def _implied(allowed: AuthorizedDirectory, owner: User) -> str:
     """Returns all policies of the user and their groups, merged into one document."""
     directory = allowed.directory
-    holders: tuple[Holder, ...] = (owner, *directory.groups_of.get(owner.name, ()))
+    holders: tuple[Holder, ...] = (owner, *directory.groups_by_user.get(owner.name, ()))
     texts = [each.document for holder in holders for each in holder.inline]
     for name in dict.fromkeys(name for holder in holders for name in holder.policies):
         texts.append(to_minio_document(directory.policy_index[name]))

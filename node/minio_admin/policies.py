@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 
 from iam import policies as ops
-from iam.canonical import iso_date
-from iam.directory import holder_of
+from iam.canonical import format_iso_date
+from iam.directory import get_holder
 from iam.errors import MalformedPolicy, NoSuchPolicy, PolicyExists
 from iam.foreign_policies import built_in_shown, shown, translated_text
 from iam.model import Directory, Holder, Policy
@@ -59,7 +59,7 @@ async def get_policy(call: MinioAdminRequest) -> Any:
     if call.get("v") != "2":
         return document
     dates = {"CreateDate": found.created_s, "UpdateDate": found.changed_s or found.created_s}
-    known = {member: iso_date(seconds) for member, seconds in dates.items() if seconds}
+    known = {member: format_iso_date(seconds) for member, seconds in dates.items() if seconds}
     return {"PolicyName": name, "Policy": document, **known}
 
 
@@ -79,9 +79,9 @@ async def put(call: MinioAdminRequest) -> None:
             return ops.add_policy(
                 current, Policy(name=name, document=text, created_s=allowed.now_s)
             )
-        old = ops.stored_policy(current, name)
+        old = ops.get_custom_policy(current, name)
         new = msgspec.structs.replace(old, document=text, changed_s=allowed.now_s)
-        return ops.with_policy(current, new)
+        return ops.replace_policy(current, new)
 
     await allowed.change(store)
 
@@ -125,7 +125,7 @@ async def _change(call: MinioAdminRequest, *, attaches: bool) -> Any:
     now_s = call.services.clock.now()
     return {
         member: [policy_names.to_minio(name) for name in changed],
-        "updatedAt": iso_date(now_s),
+        "updatedAt": format_iso_date(now_s),
     }
 
 
@@ -137,11 +137,11 @@ async def _associate(
     allowed = await call.identities(f"iam:ListAttached{kind}Policies", given)
 
     def missing(directory: Directory) -> tuple[str, ...]:
-        has = holder_of(directory, **holder).policies
+        has = get_holder(directory, **holder).policies
         return () if attaches is False else tuple(each for each in policies if each not in has)
 
     def surplus(directory: Directory) -> tuple[str, ...]:
-        has = holder_of(directory, **holder).policies
+        has = get_holder(directory, **holder).policies
         return () if attaches else tuple(e for e in has if (e in policies) is (attaches is False))
 
     new, old = missing(allowed.directory), surplus(allowed.directory)
@@ -153,7 +153,7 @@ async def _associate(
         for each in new:
             directory = ops.attach(directory, each, **holder)
         for each in old:
-            if each in holder_of(directory, **holder).policies:
+            if each in get_holder(directory, **holder).policies:
                 directory = ops.detach(directory, each, **holder)
         return directory
 
@@ -181,14 +181,14 @@ async def entities(call: MinioAdminRequest) -> Any:
     groups_of = {
         user.name: [
             {"group": group.name, "policies": of(group)}
-            for group in directory.groups_of.get(user.name, ())
+            for group in directory.groups_by_user.get(user.name, ())
             if group in sees_groups and group.policies
         ]
         for user in sees_users
     }
     found = {policy_names.to_minio(name) for name in directory.policy_index}
     return {
-        "timestamp": iso_date(call.services.clock.now()),
+        "timestamp": format_iso_date(call.services.clock.now()),
         "userMappings": [
             {"user": each.name, "policies": of(each), "memberOfMappings": groups_of[each.name]}
             for each in sees_users

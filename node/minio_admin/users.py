@@ -8,7 +8,7 @@ import msgspec
 
 from iam import directory as ops
 from iam import policies
-from iam.canonical import iso_date
+from iam.canonical import format_iso_date
 from iam.model import Directory, User
 from node.iam_api.local_client import AuthorizedDirectory
 from node.minio_admin import policy_names
@@ -42,8 +42,8 @@ def _shown(allowed: AuthorizedDirectory, user: User) -> dict[str, Any]:
     return {
         "policyName": policy_names.join_names(user.policies) if sees else "",
         "status": "enabled" if user.enabled else "disabled",
-        "memberOf": [group.name for group in directory.groups_of.get(user.name, ())],
-        "updatedAt": iso_date(user.created_s),
+        "memberOf": [group.name for group in directory.groups_by_user.get(user.name, ())],
+        "updatedAt": format_iso_date(user.created_s),
     }
 
 
@@ -127,7 +127,7 @@ async def group(call: MinioAdminRequest) -> Any:
         "status": "enabled",
         "members": found.members,
         "policy": policy_names.join_names(found.policies) if sees else "",
-        "updatedAt": iso_date(found.created_s),
+        "updatedAt": format_iso_date(found.created_s),
     }
 
 

@@ -33,7 +33,7 @@ def format_log_line(
     headers = request.headers
     began_s = request.services.clock.now() - seconds
     signature, auth = _KINDS.get(request.auth.auth.kind, ("-", "-")) if request.auth else ("-", "-")
-    if request.auth and request.auth.auth.by_version_2:
+    if request.auth and request.auth.auth.is_sigv2:
         signature = "SigV2"
     target = request.raw_path.decode("latin-1")
     if request.raw_query:
@@ -74,7 +74,7 @@ def _requester(request: Request) -> str:
     caller = request.caller
     if caller is None or caller.anonymous:
         return "-"
-    if caller.speaks_for_owner:
+    if caller.is_owner:
         return canonical_id(caller.owner)
     account = request.services.identity.account_of(caller.owner)
     return _word(f"arn:aws:iam::{account}:user/{caller.name}")

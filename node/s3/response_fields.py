@@ -8,7 +8,7 @@ from functools import lru_cache
 from itertools import starmap
 from urllib.parse import quote
 
-from iam.model import canonical_id, owner_shown
+from iam.model import canonical_id, owner_display_name
 from node.errors import CodedError
 from node.model.replication import status
 from node.model.versions import NULL, client_visible_id, is_native_id, is_source_id
@@ -130,7 +130,7 @@ def _overrides(request: Request) -> dict[str, str]:
 
 @lru_cache(maxsize=1024)
 def owner_element(owner: str, tag: str = "Owner") -> Xml:
-    return element(tag, fields(ID=canonical_id(owner), DisplayName=owner_shown(owner)))
+    return element(tag, fields(ID=canonical_id(owner), DisplayName=owner_display_name(owner)))
 
 
 def requested_version(version_id: str | None) -> str:

@@ -20,13 +20,13 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from iam import decide
-from iam.condition_keys import CONDITION_KEYS, SetBy
+from iam.condition_keys import CONDITION_KEYS, KeySource
 from iam.document import PolicyKind
 from iam.errors import MalformedPolicy
 from iam.evaluate import Decision
 from iam.evaluate import Request as Asked
 from iam.new_policies import parse_new
-from iam.patterns import normal_key
+from iam.patterns import normalize_key
 from node.runtime.tls import Certificates
 from tests.fakes.authority import Authority
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, error_of, listening
@@ -144,14 +144,14 @@ def test_every_key_of_the_table_is_set(clients: Clients, monkeypatch: pytest.Mon
 
     def noting(policies: Any, request: Asked) -> Decision:
         for name in request.context:
-            head, slash, _ = normal_key(name).partition("/")
+            head, slash, _ = normalize_key(name).partition("/")
             seen.add(head + slash)
         return evaluate(policies, request)
 
     monkeypatch.setattr(decide, "evaluate", noting)
     objects(clients)
     identities(clients)
-    table = {key for key, setter in CONDITION_KEYS.items() if setter is not SetBy.NOBODY}
+    table = {key for key, setter in CONDITION_KEYS.items() if setter is not KeySource.NOBODY}
     assert table - seen - ELSEWHERE == set()
     assert seen <= set(CONDITION_KEYS), "no policy could name this key"
 
@@ -162,7 +162,7 @@ def test_deny_on_unsupported_key_is_rejected() -> None:
         condition = {"Condition": {operator: {key: "123456789012"}}}
         return json.dumps({"Version": "2012-10-17", "Statement": statement | condition})
 
-    never = [key for key, setter in CONDITION_KEYS.items() if setter is SetBy.NOBODY]
+    never = [key for key, setter in CONDITION_KEYS.items() if setter is KeySource.NOBODY]
     assert "aws:sourcevpc" in never
     for key in never:
         with pytest.raises(MalformedPolicy, match=key):

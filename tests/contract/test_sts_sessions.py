@@ -139,7 +139,7 @@ def test_mfa_device_and_conditions(ahead: S3TestServer, iam: Any) -> None:
     secret = base64.b32decode(device["Base32StringSeed"])
 
     def code(steps: int = 0) -> str:
-        return mfa.code_at(secret, int(ahead.iam_clock.now() // mfa.STEP_S) + steps)
+        return mfa.compute_code(secret, int(ahead.iam_clock.now() // mfa.STEP_S) + steps)
 
     def codes(first: int) -> dict[str, str]:
         return {"AuthenticationCode1": code(first), "AuthenticationCode2": code(first + 1)}

@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 
 from iam.document import PolicyKind, parse
 from iam.errors import AuthError, MalformedPolicy
-from iam.evaluate import compiled
+from iam.evaluate import compile_policy
 from iam.sigv4 import PayloadKind
 from node.errors import CodedError
 from node.protocol.record import RecordError, decode
@@ -90,7 +90,7 @@ def read_form(data: bytes) -> bool:
 
 
 def read_policy(data: bytes) -> bool:
-    return _taken(MalformedPolicy, lambda kind: compiled(parse(data, kind)), PolicyKind)
+    return _taken(MalformedPolicy, lambda kind: compile_policy(parse(data, kind)), PolicyKind)
 
 
 def read_form_policy(data: bytes) -> bool:

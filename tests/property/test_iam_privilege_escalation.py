@@ -21,7 +21,7 @@ from iam import directory as ops
 from iam import ids, policies
 from iam.decide import authorize
 from iam.document import PolicyKind, parse
-from iam.evaluate import CompiledPolicy, Decision, Request, compiled
+from iam.evaluate import CompiledPolicy, Decision, Request, compile_policy
 from iam.model import (
     ACCOUNT_ID,
     AccessKey,
@@ -119,7 +119,7 @@ def arn_of(user: User) -> str:
 
 def principal(user: User) -> Principal:
     return Principal(
-        kind=PrincipalKind.USER, name=user.name, arn=arn_of(user), owner=user.first_name
+        kind=PrincipalKind.USER, name=user.name, arn=arn_of(user), owner=user.stable_name
     )
 
 
@@ -219,7 +219,9 @@ def start(having: tuple[set[int], ...], bounded: bool) -> tuple[Directory, Compi
         "Principal": {"AWS": [f"{HOME}:user/{GHOST}", f"{HOME}:user/ann"]},
     }
     parsed = parse(document(named), PolicyKind.RESOURCE)
-    shared = compiled(ids.with_ids(parsed, ids.named_in(directory, parsed).ids))
+    shared = compile_policy(
+        ids.bind_principal_ids(parsed, ids.resolve_principals(directory, parsed).ids)
+    )
     return ops.remove_user(directory, GHOST), shared
 
 

@@ -7,7 +7,7 @@ import json
 import httpx
 import pytest
 
-from iam.model import canonical_id, owner_shown
+from iam.model import canonical_id, owner_display_name
 from node.buckets.access_log import TARGET, LogDestination, encode_log_destination
 from node.protocol import record as records
 from tests.fakes.console_server import Console
@@ -93,7 +93,7 @@ async def test_an_upload_belongs_to_the_buckets_owner(console: Console) -> None:
     await configure(console, ownershipControls=controls)
     assert (await client.put(OBJECT, content=b"newer")).status_code == 201
     record = await console.store.head("photos", "a", deadline=1e9)
-    assert owner_shown(record.owner) == "ann"
+    assert owner_display_name(record.owner) == "ann"
 
 
 # ---- bucket list ----------------------------------------------------------------------------------------

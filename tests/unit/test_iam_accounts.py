@@ -12,7 +12,7 @@ import pytest
 
 from iam import accounts, policies, stored
 from iam import directory as ops
-from iam.decide import authorize, lookup, may_assume
+from iam.decide import authorize, find_credential, may_assume
 from iam.document import PolicyKind
 from iam.errors import (
     AccessKeyExists,
@@ -26,7 +26,7 @@ from iam.errors import (
     PolicyInUse,
     UserExists,
 )
-from iam.evaluate import Decision, Request, load
+from iam.evaluate import Decision, Request, load_policy
 from iam.model import (
     ACCOUNT_ID,
     ROOT,
@@ -40,7 +40,7 @@ from iam.model import (
     Role,
     User,
 )
-from iam.session import Session, open_session, proof_of, seal_session
+from iam.session import Session, compute_parent_mac, open_session, seal_session
 
 GOLDEN = Path(__file__).parent.parent / "golden" / "identity"
 ANN = f"arn:aws:iam::{ACCOUNT_ID}:user/ann"
@@ -63,7 +63,7 @@ def bucket_policy(effect: str, principal: object) -> Any:
     statement = {
         "Effect": effect, "Action": "s3:GetObject", "Principal": principal, "Resource": "arn:aws:s3:::b/*",
     }  # fmt: skip
-    return load(json.dumps({"Statement": statement}), PolicyKind.RESOURCE)
+    return load_policy(json.dumps({"Statement": statement}), PolicyKind.RESOURCE)
 
 
 def key(name: str) -> AccessKey:
@@ -81,14 +81,14 @@ def world() -> Directory:
         inside = ops.add_user(inside, "ann", now_s=1.0)
         inside = ops.add_access_key(inside, "ann", key("REDANN"))
         return policies.put_inline(
-            inside, ops.holder_of(inside, user="ann"), "all", policy("Allow", "*")
+            inside, ops.get_holder(inside, user="ann"), "all", policy("Allow", "*")
         )
 
-    return accounts.within(directory, red, fill)
+    return accounts.modify_account(directory, red, fill)
 
 
 def who(directory: Directory, key_id: str) -> Principal:
-    found = lookup(directory, key_id)
+    found = find_credential(directory, key_id)
     assert found is not None
     return found.principal
 
@@ -135,21 +135,21 @@ def test_invalid_account_operations_are_rejected() -> None:
         accounts.add_account(directory, "blue", key("REDANN"), now_s=1.0)
     for taken in ("ANN", "RED"):
         with pytest.raises(AccessKeyExists):
-            accounts.within(
+            accounts.modify_account(
                 directory, red, lambda inside, taken=taken: ops.add_access_key(inside, "ann", key(taken))  # type: ignore[misc]
             )  # fmt: skip
     with pytest.raises(NoSuchAccount):
-        accounts.within(directory, "1" * 12, lambda inside: inside)
+        accounts.modify_account(directory, "1" * 12, lambda inside: inside)
     with pytest.raises(AccountInUse):
         accounts.remove_account(directory, "red")
-    empty = accounts.within(directory, red, lambda inside: ops.remove_user(inside, "ann"))
-    assert lookup(accounts.remove_account(empty, "red"), "HFRED") is None
+    empty = accounts.modify_account(directory, red, lambda inside: ops.remove_user(inside, "ann"))
+    assert find_credential(accounts.remove_account(empty, "red"), "HFRED") is None
 
 
 # ---- roles and sessions -------------------------------------------------------------------------------
 def with_role(trusted: object) -> tuple[Directory, Role]:
     directory = ops.add_role(world(), Role(name="writer", trust=trust(trusted), created_s=5.0))
-    holder = ops.holder_of(directory, role="writer")
+    holder = ops.get_holder(directory, role="writer")
     directory = policies.put_inline(directory, holder, "s3", policy("Allow", "s3:*"))
     return directory, directory.role_index["writer"]
 
@@ -201,7 +201,7 @@ def test_a_bucket_policy_that_names_the_session_is_not_narrowed() -> None:
 def test_permissions_boundary_limits_and_grants_nothing() -> None:
     """This holds for users and roles. Only a resource policy that names the user or session itself bypasses it."""
     directory, role = with_role("*")
-    ann = ops.holder_of(directory, user="ann")
+    ann = ops.get_holder(directory, user="ann")
     assert isinstance(ann, User)
     user = Principal(kind=PrincipalKind.USER, name="ann", arn=ANN, owner="ann")
     directory = policies.set_boundary(directory, ann, "readonly")
@@ -289,7 +289,11 @@ def test_session_token_opens_only_with_its_key() -> None:
     assert session.secret.encode() not in decoded and session.policy.encode() not in decoded
     for wrong in ("", "x", "é", token[:-4], token + "AAAA", "A" * 20_000, token.swapcase()):
         assert open_session(wrong, [b"k" * 32]) is None
-    assert proof_of("secret", "HT1") != proof_of("other", "HT1") != proof_of("other", "HT2")
+    assert (
+        compute_parent_mac("secret", "HT1")
+        != compute_parent_mac("other", "HT1")
+        != compute_parent_mac("other", "HT2")
+    )
 
 
 # ---- stored form --------------------------------------------------------------------------------------
@@ -332,7 +336,7 @@ def test_identity_providers_of_other_accounts_require_https() -> None:
     plain = Provider(url="http://127.0.0.1:8080/latest", created_s=1.0)
     assert accounts.add_provider(Directory(), plain).providers == (plain,)
     with pytest.raises(InvalidName):
-        accounts.within(
+        accounts.modify_account(
             world(), accounts.account_id("red"), lambda inside: accounts.add_provider(inside, plain)
         )
 

@@ -13,9 +13,9 @@ import pytest
 
 from iam import accounts, ids, policies
 from iam import directory as ops
-from iam.decide import authorize, lookup
+from iam.decide import authorize, find_credential
 from iam.document import PolicyKind, parse
-from iam.evaluate import CompiledPolicy, Decision, Request, compiled
+from iam.evaluate import CompiledPolicy, Decision, Request, compile_policy
 from iam.model import ACCOUNT_ID, AccessKey, Directory, Principal, PrincipalKind, Role
 from iam.session import Session
 
@@ -44,7 +44,7 @@ def user(directory: Directory, name: str, *own: str, boundary: str = "") -> Dire
 
 
 def who(directory: Directory, name: str) -> Principal:
-    found = lookup(directory, f"HF{name}")
+    found = find_credential(directory, f"HF{name}")
     assert found is not None
     return found.principal
 
@@ -52,7 +52,9 @@ def who(directory: Directory, name: str) -> Principal:
 def on_bucket(directory: Directory, *statements: dict[str, Any]) -> CompiledPolicy:
     """Returns a bucket policy in its stored form, with principals resolved to ids."""
     parsed = parse(document(*statements), PolicyKind.RESOURCE)
-    return compiled(ids.with_ids(parsed, ids.named_in(directory, parsed).ids))
+    return compile_policy(
+        ids.bind_principal_ids(parsed, ids.resolve_principals(directory, parsed).ids)
+    )
 
 
 def asked(action: str, resource: str, context: Mapping[str, Any] | None = None) -> Request:
@@ -100,7 +102,7 @@ def test_principal_in_a_resource_policy_determines_whether_a_boundary_applies() 
     limit = document({"Action": "s3:ListBucket"})
     directory = user(Directory(), "ann", boundary=limit)
     role = Role(name="app", trust=document({"Principal": "*"}), created_s=1.0, boundary="limit-ann")
-    directory = ops.changed(directory, roles=(role,))
+    directory = ops.next_version(directory, roles=(role,))
     session = Session(
         access_key_id="HT1", secret="s" * 40, issued_s=1.0, expires_s=9e9,
         account=ACCOUNT_ID, role="app", role_created_s=1.0, name="web",
@@ -125,7 +127,7 @@ def test_between_accounts_both_sides_have_to_allow() -> None:
     directory = accounts.add_account(Directory(), "red", key, now_s=1.0)
     red = accounts.account_id("red")
     reads = document({"Action": "s3:GetObject", "Resource": "arn:aws:s3:::prod/*"})
-    directory = accounts.within(
+    directory = accounts.modify_account(
         directory, red, lambda inside: user(user(inside, "dev", reads), "guest")
     )
     opened = on_bucket(
@@ -187,7 +189,7 @@ def test_an_administrator_of_users_within_a_boundary() -> None:
 def test_not_principal_exempts_one_user_or_session() -> None:
     directory = user(user(Directory(), "bob"), "eve")
     role = Role(name="audit", trust=document({"Principal": "*"}), created_s=1.0)
-    directory = ops.changed(directory, roles=(role,))
+    directory = ops.next_version(directory, roles=(role,))
     get = asked("s3:GetObject", "arn:aws:s3:::b/k")
 
     def session(name: str) -> Principal:
@@ -251,7 +253,7 @@ def test_deny_without_mfa(
 
     assert authorize(directory, ann, get) is by_key
     assert authorize(directory, person(0.0), get) is by_session
-    directory.own_facts.clear()
+    directory.principal_cache.clear()
     assert authorize(directory, person(9.0), get) is with_code
 
 

@@ -7,7 +7,7 @@ import hashlib
 import pytest
 
 from iam import sigv4
-from iam.canonical import EMPTY_SHA256, date_seconds, sign_string
+from iam.canonical import EMPTY_SHA256, parse_amz_date, sign_string
 from iam.chunked import MAX_CHUNK_HEADER_BYTES, MAX_TRAILER_BYTES, ChunkedDecoder
 from iam.errors import AuthError
 from iam.sigv4 import PayloadKind, RequestParts, Verified
@@ -98,7 +98,7 @@ def published_seed(payload: str, content_length: int, signature: str, more: str)
     raw = [(name.encode(), value.encode()) for name, value in headers.items()]
     parts = RequestParts("PUT", b"/examplebucket/chunkObject.txt", b"", raw)
     auth = sigv4.parse(parts)
-    now_s = date_seconds(AMZ_DATE)
+    now_s = parse_amz_date(AMZ_DATE)
     return sigv4.verify(auth, parts, SECRET, now_s=now_s, region="us-east-1")
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from iam import directory as ops
 from iam import policies, stored
-from iam.decide import authorize, is_public, lookup
+from iam.decide import authorize, find_credential, is_public
 from iam.document import PolicyKind, parse
 from iam.errors import (
     AccessKeyExists,
@@ -76,7 +76,7 @@ def ann_and_bob() -> Directory:
 
 
 def principal(directory: Directory, key_id: str) -> Principal:
-    found = lookup(directory, key_id)
+    found = find_credential(directory, key_id)
     assert found is not None
     return found.principal
 
@@ -92,7 +92,7 @@ def test_an_operation_leaves_the_old_directory_as_it_was() -> None:
 
 def test_lookup_finds_active_keys_of_enabled_users_only() -> None:
     directory = ann_and_bob()
-    found = lookup(directory, "HFANN")
+    found = find_credential(directory, "HFANN")
     assert found is not None and found.secret == "s" * 40
     assert found.principal == Principal(
         kind=PrincipalKind.USER,
@@ -100,22 +100,22 @@ def test_lookup_finds_active_keys_of_enabled_users_only() -> None:
         arn="arn:aws:iam::000000000000:user/ann",
         owner="ann",
     )
-    assert lookup(directory, "HFNONE") is None
+    assert find_credential(directory, "HFNONE") is None
     inactive = ops.set_access_key_status(directory, "HFANN", KeyStatus.INACTIVE)
     disabled = ops.set_user_enabled(directory, "ann", False)
     removed = ops.remove_access_key(directory, "HFANN")
     gone = ops.remove_user(directory, "ann")
     for without in (inactive, disabled, removed, gone):
-        assert lookup(without, "HFANN") is None
-        assert lookup(without, "HFBOB") is not None
+        assert find_credential(without, "HFANN") is None
+        assert find_credential(without, "HFBOB") is not None
     back = ops.set_access_key_status(inactive, "HFANN", KeyStatus.ACTIVE)
-    assert lookup(back, "HFANN") == found
-    assert lookup(ops.set_user_enabled(disabled, "ann", True), "HFANN") == found
+    assert find_credential(back, "HFANN") == found
+    assert find_credential(ops.set_user_enabled(disabled, "ann", True), "HFANN") == found
 
 
 def test_several_keys_for_one_user() -> None:
     directory = ops.add_access_key(ann_and_bob(), "ann", key("SECOND"))
-    first, second = (lookup(directory, name) for name in ("HFANN", "HFSECOND"))
+    first, second = (find_credential(directory, name) for name in ("HFANN", "HFSECOND"))
     assert first is not None and second is not None and first.principal == second.principal
 
 
@@ -334,7 +334,7 @@ def test_encode_and_decode() -> None:
 def test_secrets_do_not_show() -> None:
     directory = full()
     assert "s" * 40 not in repr(directory)
-    assert "s" * 40 not in repr(lookup(directory, "HFANN"))
+    assert "s" * 40 not in repr(find_credential(directory, "HFANN"))
 
 
 def test_invalid_bytes_are_a_corrupt_directory() -> None:

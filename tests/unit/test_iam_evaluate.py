@@ -10,7 +10,7 @@ import pytest
 from iam.aliases import SAME_POLICY, STANDS_FOR
 from iam.conditions import OPERATORS
 from iam.document import Document, PolicyKind, parse
-from iam.evaluate import Decision, Request, evaluate, load
+from iam.evaluate import Decision, Request, evaluate, load_policy
 from iam.model import BUILT_IN_POLICIES
 from iam.patterns import ContextValue
 
@@ -350,8 +350,8 @@ def test_trust_policies() -> None:
 
 def test_loading_compiles_once() -> None:
     text = policy({"Action": "s3:GetObject"}).text
-    assert load(text) is load(text)
-    assert evaluate([load(text)], Request("s3:GetObject", "arn:aws:s3:::b/k")) is ALLOW
+    assert load_policy(text) is load_policy(text)
+    assert evaluate([load_policy(text)], Request("s3:GetObject", "arn:aws:s3:::b/k")) is ALLOW
 
 
 # ---- names that stand for others ----------------------------------------------------------------

@@ -15,7 +15,7 @@ STEP = int(NOW_S // mfa.STEP_S)
 
 
 def code(steps: int = 0) -> str:
-    return mfa.code_at(SECRET, STEP + steps)
+    return mfa.compute_code(SECRET, STEP + steps)
 
 
 def world(ahead: int = 0) -> Directory:
@@ -42,7 +42,7 @@ def world(ahead: int = 0) -> Directory:
 )
 def test_codes_match_rfc_6238(time_s: int, expected: str) -> None:
     """The last six digits of the table in appendix B."""
-    assert mfa.code_at(SECRET, time_s // mfa.STEP_S) == expected
+    assert mfa.compute_code(SECRET, time_s // mfa.STEP_S) == expected
 
 
 @pytest.mark.parametrize("ahead", [0, 7, -100])
@@ -80,7 +80,7 @@ def test_device_belongs_to_one_user_until_deactivated() -> None:
     with pytest.raises(WrongCode):
         mfa.enable(free, "phone", "bob", (code(-1), code()), now_s=NOW_S)
     bobs = mfa.enable(free, "phone", "bob", codes, now_s=later_s)
-    assert mfa.device_of(bobs, "phone", "bob").enabled_s == later_s
+    assert mfa.get_device(bobs, "phone", "bob").enabled_s == later_s
     assert mfa.remove_device(free, "phone").mfa_devices == ()
     assert ops.remove_user(bobs, "bob").mfa_devices == ()
 

@@ -13,12 +13,12 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from iam import sigv4
-from iam.canonical import date_seconds, sign_string, signing_key
+from iam.canonical import parse_amz_date, sign_string, signing_key
 from iam.errors import AuthError
 from iam.sigv4 import AuthKind, PostPolicy
 
 SECRET = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"
-NOW_S = date_seconds("20151229T000000Z")
+NOW_S = parse_amz_date("20151229T000000Z")
 CONDITIONS: list[object] = [
     {"bucket": "b"},
     ["starts-with", "$key", "user/"],
@@ -103,7 +103,7 @@ def test_fields_outside_the_policy_are_refused(change: dict[str, str]) -> None:
 
 
 def test_an_expired_policy_is_refused() -> None:
-    expires_s = date_seconds("20151230T120000Z")
+    expires_s = parse_amz_date("20151230T120000Z")
     verify(form(), now_s=expires_s - 1)
     assert "expired" in refused(form(), now_s=expires_s).message
 

@@ -8,10 +8,10 @@ import pytest
 
 from iam import accounts, ids, stored
 from iam import directory as ops
-from iam.decide import authorize, lookup, may_assume
+from iam.decide import authorize, find_credential, may_assume
 from iam.document import PolicyKind, parse
 from iam.errors import MalformedPolicy
-from iam.evaluate import CompiledPolicy, Decision, Request, compiled
+from iam.evaluate import CompiledPolicy, Decision, Request, compile_policy
 from iam.model import (
     ACCOUNT_ID,
     AccessKey,
@@ -20,7 +20,7 @@ from iam.model import (
     PrincipalKind,
     Role,
     canonical_id,
-    owner_shown,
+    owner_display_name,
 )
 from iam.session import Session
 
@@ -46,14 +46,16 @@ def with_users(*names: str, now_s: float = 1.0) -> Directory:
 
 
 def who(directory: Directory, name: str) -> Principal:
-    found = lookup(directory, f"HF{name}")
+    found = find_credential(directory, f"HF{name}")
     assert found is not None
     return found.principal
 
 
 def by_id(directory: Directory, document: str) -> CompiledPolicy:
     parsed = parse(document, PolicyKind.RESOURCE)
-    return compiled(ids.with_ids(parsed, ids.named_in(directory, parsed).ids))
+    return compile_policy(
+        ids.bind_principal_ids(parsed, ids.resolve_principals(directory, parsed).ids)
+    )
 
 
 def session_of(role: Role, name: str) -> Principal:
@@ -69,7 +71,7 @@ def session_of(role: Role, name: str) -> Principal:
 @pytest.mark.parametrize("root", [f"{HOME}:root", ACCOUNT_ID])
 def test_not_principal_of_a_user_and_their_account_exempts_only_that_user(root: str) -> None:
     directory = with_users("ann", "bob")
-    for named in (by_id, lambda _, found: compiled(parse(found, PolicyKind.RESOURCE))):
+    for named in (by_id, lambda _, found: compile_policy(parse(found, PolicyKind.RESOURCE))):
         denied = named(directory, text("Deny", "NotPrincipal", {"AWS": [f"{HOME}:user/ann", root]}))
         assert authorize(directory, who(directory, "ann"), GET, resource_policy=denied) is NOTHING
         assert authorize(directory, who(directory, "bob"), GET, resource_policy=denied) is DENY
@@ -91,7 +93,7 @@ def test_not_principal_of_a_session_exempts_no_other_session_of_its_role() -> No
 
 
 def with_role(role: Role) -> Directory:
-    return ops.changed(with_users("ann", "bob"), roles=(role,))
+    return ops.next_version(with_users("ann", "bob"), roles=(role,))
 
 
 # ---- ids --------------------------------------------------------------------------------------------
@@ -111,11 +113,11 @@ def test_renamed_or_moved_user_keeps_grants() -> None:
     renamed = ops.rename_user(ops.move_user(directory, "ann", "/staff/"), "ann", "eve")
     assert authorize(renamed, who(renamed, "ann"), GET, resource_policy=allowed) is ALLOW
     assert authorize(renamed, who(renamed, "bob"), GET, resource_policy=allowed) is NOTHING
-    found = ids.named_in(directory, parse(document, PolicyKind.RESOURCE)).ids
-    assert ids.shown(directory, document, found) == document
-    shown = json.loads(ids.shown(renamed, document, found))
+    found = ids.resolve_principals(directory, parse(document, PolicyKind.RESOURCE)).ids
+    assert ids.refresh_principal_names(directory, document, found) == document
+    shown = json.loads(ids.refresh_principal_names(renamed, document, found))
     assert shown["Statement"]["Principal"] == {"AWS": f"{HOME}:user/staff/eve"}
-    gone = json.loads(ids.shown(ops.remove_user(renamed, "eve"), document, found))
+    gone = json.loads(ids.refresh_principal_names(ops.remove_user(renamed, "eve"), document, found))
     assert gone["Statement"]["Principal"]["AWS"].startswith("AIDA")
 
 
@@ -129,12 +131,12 @@ def trusting(name: str) -> str:
 def test_trust_policy_stored_by_name_is_resolved_when_read() -> None:
     role = Role(name="backup", trust=trusting("ann"), created_s=1.0)
     raw = stored.encode(with_role(role))  # as the previous version stored it
-    read = ids.roles_by_id(stored.decode(raw))
+    read = ids.bind_trust_policies(stored.decode(raw))
     assert may_assume(read, who(read, "ann"), ACCOUNT_ID, read.role_index["backup"], {})
-    assert ids.roles_by_id(read) is read
+    assert ids.bind_trust_policies(read) is read
     again = ops.add_user(ops.remove_user(read, "ann"), "ann", now_s=2.0)
     again = ops.add_access_key(again, "ann", AccessKey(id="HFann", secret="s" * 40, created_s=2.0))
-    again = ids.roles_by_id(stored.decode(stored.encode(again)))
+    again = ids.bind_trust_policies(stored.decode(stored.encode(again)))
     assert not may_assume(again, who(again, "ann"), ACCOUNT_ID, again.role_index["backup"], {})
 
 
@@ -143,7 +145,9 @@ def test_trust_policy_rejects_unknown_principals() -> None:
 
     def add(name: str) -> Directory:
         role = Role(name="backup", trust=trusting(name), created_s=1.0)
-        return accounts.within(directory, ACCOUNT_ID, lambda inside: ops.add_role(inside, role))
+        return accounts.modify_account(
+            directory, ACCOUNT_ID, lambda inside: ops.add_role(inside, role)
+        )
 
     assert add("ann").role_index["backup"].principals
     with pytest.raises(MalformedPolicy, match="Invalid principal"):
@@ -163,7 +167,7 @@ def test_recreated_user_inherits_no_ownership() -> None:
         key = AccessKey(id="HFann", secret="s" * 40, created_s=now_s)
         directory = ids.assign_owner_names(made, ops.add_access_key(made, "ann", key))
         owner = who(directory, "ann").owner
-        assert owner not in owners and owner_shown(owner) == "ann"
+        assert owner not in owners and owner_display_name(owner) == "ann"
         assert directory.account_of(owner) == ACCOUNT_ID
         assert directory.canonical_index[canonical_id(owner)] == "ann"
         assert not directory.canonical_index.keys() & {canonical_id(each) for each in owners}
@@ -174,16 +178,16 @@ def test_recreated_user_inherits_no_ownership() -> None:
 def test_an_owner_stays_the_same_through_renames_and_storage() -> None:
     old = with_users("bob")
     directory = ids.assign_owner_names(old, ops.add_user(old, "ann", now_s=2.0))
-    owner = directory.user_index["ann"].first_name
+    owner = directory.user_index["ann"].stable_name
     for name, new in (("ann", "eve"), ("eve", "ann")):
         renamed = ids.assign_owner_names(directory, ops.rename_user(directory, name, new))
         directory = stored.decode(stored.encode(renamed))
-        assert directory.user_index[new].first_name == owner
+        assert directory.user_index[new].stable_name == owner
         assert directory.canonical_index[canonical_id(owner)] == new
     # A renamed user's old name can be reused, and the user keeps what they own.
     renamed = ops.rename_user(directory, "ann", "eve")
     again = ids.assign_owner_names(renamed, ops.add_user(renamed, "ann", now_s=3.0))
-    assert again.user_index["eve"].first_name == owner != again.user_index["ann"].first_name
+    assert again.user_index["eve"].stable_name == owner != again.user_index["ann"].stable_name
 
 
 # ---- temporary credentials --------------------------------------------------------------------------

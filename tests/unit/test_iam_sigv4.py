@@ -12,14 +12,14 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from iam import sigv4
-from iam.canonical import EMPTY_SHA256, date_seconds
+from iam.canonical import EMPTY_SHA256, parse_amz_date
 from iam.errors import AuthError
 from iam.sigv4 import AuthKind, PayloadKind, RequestParts, Verified
 
 ACCESS_KEY = "AKIAIOSFODNN7EXAMPLE"
 SECRET = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"
 AMZ_DATE = "20130524T000000Z"
-NOW_S = date_seconds(AMZ_DATE)
+NOW_S = parse_amz_date(AMZ_DATE)
 HOST = "examplebucket.s3.amazonaws.com"
 
 

@@ -13,12 +13,12 @@ import pytest
 
 from iam import directory as ops
 from iam import policies, stored
-from iam.decide import authorize, lookup, may_assume
+from iam.decide import authorize, find_credential, may_assume
 from iam.document import PolicyKind, parse
 from iam.errors import LimitExceeded, MalformedPolicy
 from iam.evaluate import Decision, Request
-from iam.foreign_policies import bucket_policy, translated
-from iam.imports import Plan, plan
+from iam.foreign_policies import bucket_policy, translate_policy
+from iam.imports import ImportPlan, plan_import
 from iam.model import AccessKey, Directory, KeyStatus, Role
 from node import limits
 from node.identity import minio_archive
@@ -41,14 +41,14 @@ CONFLICT = "user 'carla' already exists with a different secret"
 
 def planned(
     archive: dict[str, Any] | None = None, directory: Directory | None = None, root: str = ""
-) -> Plan:
+) -> ImportPlan:
     export, unexpected = minio_archive.read(iam_archive(archive))
     assert unexpected == ()
-    return plan(directory or Directory(), export, root=root, root_key="root-key", now_s=7.0)
+    return plan_import(directory or Directory(), export, root=root, root_key="root-key", now_s=7.0)
 
 
 def decided(directory: Directory, access_key: str, request: Request) -> Decision:
-    found = lookup(directory, access_key)
+    found = find_credential(directory, access_key)
     assert found is not None
     return authorize(directory, found.principal, request)
 
@@ -62,7 +62,7 @@ def test_existing_access_keys_keep_working() -> None:
     assert new.key_index["carla"][1].secret == "carla-secret"
     assert new.key_index["CARLAKEY"][0].name == "carla"
     assert new.key_index["CARLAKEY"][1].title == "backup"
-    assert lookup(new, "dora") is None  # disabled in the archive
+    assert find_credential(new, "dora") is None  # disabled in the archive
     assert new.group_index["press"].members == ("dora",)
     assert new.group_index["press"].policies == ("readwrite",)
     assert decided(new, "CARLAKEY", READ) is Decision.ALLOW
@@ -200,7 +200,10 @@ def test_a_deny_that_is_not_imported_disables_the_users_whom_it_binds(through: s
         archive["groups"][through] = {"status": "enabled", "members": ["carla"]}
         archive["group_mappings"][through] = {"policy": "careful"}
     found = planned(archive)
-    assert lookup(found.directory, "carla") is None and lookup(found.directory, "CARLAKEY") is None
+    assert (
+        find_credential(found.directory, "carla") is None
+        and find_credential(found.directory, "CARLAKEY") is None
+    )
     assert "the user 'carla', who is disabled here" in "\n".join(found.lost)
     assert planned(archive, found.directory).deeds == ()
     # A user who was imported before gets nothing that the lost Deny might have limited.
@@ -265,7 +268,7 @@ def test_key_policy_limits_the_access_key() -> None:
     assert decided(new, "LESS", LIST) is Decision.ALLOW
     write = Request("s3:PutObject", "arn:aws:s3:::reports/may")
     assert decided(new, "LESS", write) is Decision.EXPLICIT_DENY
-    found = lookup(new, "LESS")
+    found = find_credential(new, "LESS")
     assert found is not None
     trust = {
         "Effect": "Allow",
@@ -274,18 +277,18 @@ def test_key_policy_limits_the_access_key() -> None:
     }
     role = Role(name="r", trust=json.dumps({"Statement": trust}), created_s=1.0)
     assert not may_assume(new, found.principal, new.account, role, {})
-    other = lookup(new, "carla")
+    other = find_credential(new, "carla")
     assert other is not None and may_assume(new, other.principal, new.account, role, {})
 
 
 def test_restricted_keys_use_a_format_that_older_nodes_refuse() -> None:
     plain = ops.add_user(Directory(), "ann", now_s=1.0)
     old = AccessKey(id="OLD", secret="long-enough", created_s=1.0)
-    assert stored.format_of(ops.add_access_key(plain, "ann", old)) == 1
+    assert stored.required_format(ops.add_access_key(plain, "ann", old)) == 1
     for change in ({"policy": json.dumps(allow("s3:*"))}, {"expires_s": 5.0}, {"title": "t"}):
         new = AccessKey(id="NEW", secret="long-enough", created_s=1.0, **change)  # type: ignore[arg-type]
         directory = ops.add_access_key(plain, "ann", new)
-        assert stored.format_of(directory) == 3
+        assert stored.required_format(directory) == 3
         assert stored.decode(stored.encode(directory)) == directory
     with pytest.raises(MalformedPolicy):
         ops.add_access_key(
@@ -326,7 +329,7 @@ def test_a_deny_of_minio_also_binds_what_an_aws_policy_allows() -> None:
 
 
 def test_the_dialect_is_stored_so_that_older_nodes_refuse_it() -> None:
-    text = translated(allow("s3:*")).text
+    text = translate_policy(allow("s3:*")).text
     plain = ops.add_user(Directory(), "ann", now_s=1.0)
     own = AccessKey(id="NEW", secret="long-enough", created_s=1.0, policy=text)
     for directory in (
@@ -335,7 +338,7 @@ def test_the_dialect_is_stored_so_that_older_nodes_refuse_it() -> None:
         policies.put_inline(plain, plain.users[0], "p", text),
         ops.add_access_key(plain, "ann", own),
     ):
-        assert stored.format_of(directory) == 4
+        assert stored.required_format(directory) == 4
         assert stored.decode(stored.encode(directory)) == directory
 
 
@@ -369,7 +372,7 @@ def test_a_bucket_policy_moves_with_its_bucket_and_leaves_out_what_minio_ignores
 )
 def test_untranslatable_policy_is_refused(document: Any) -> None:
     with pytest.raises(MalformedPolicy):
-        translated(document)
+        translate_policy(document)
 
 
 # ---- archives ------------------------------------------------------------------------------------------
@@ -385,13 +388,15 @@ def test_exported_archive_round_trips() -> None:
     whole = policies.attach(planned(archive).directory, "admin", user="carla")
     assert whole.key_index["LESS"][1].status is KeyStatus.INACTIVE
     export, unexpected = minio_archive.read(minio_archive.write(whole))
-    again = plan(Directory(), export, root="", root_key="", now_s=7.0)
+    again = plan_import(Directory(), export, root="", root_key="", now_s=7.0)
     assert (unexpected, again.lost, again.conflicts) == ((), (), ())
     assert {*again.directory.users} == {*whole.users}
     assert again.directory.groups == whole.groups
     less = whole.key_index["LESS"][1]
     spaced = msgspec.structs.replace(less, policy=json.dumps(json.loads(less.policy), indent=4))
-    same = plan(ops.change_access_key(whole, spaced), export, root="", root_key="", now_s=9.0)
+    same = plan_import(
+        ops.change_access_key(whole, spaced), export, root="", root_key="", now_s=9.0
+    )
     assert (same.deeds, same.conflicts) == ((), ())
 
 

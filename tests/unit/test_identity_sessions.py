@@ -119,7 +119,7 @@ def test_session_of_a_new_role_works_on_a_lagging_node() -> None:
         )
         given = world.identity(1).sessions.of_role(ACCOUNT_ID, role, "job", 900)
         caller = await caller_of(world, given, 4)
-        assert (caller.name, caller.owner, caller.speaks_for_owner) == ("writer/job", "root", False)
+        assert (caller.name, caller.owner, caller.is_owner) == ("writer/job", "root", False)
 
     run_scenario(scenario)
 
@@ -158,7 +158,7 @@ def test_mfa_code_is_accepted_once_per_cluster() -> None:
         secret, at_s = b"s" * mfa.SECRET_BYTES, world.clock.now()
 
         def code(steps: int) -> str:
-            return mfa.code_at(secret, int(at_s // mfa.STEP_S) + steps)
+            return mfa.compute_code(secret, int(at_s // mfa.STEP_S) + steps)
 
         def give(directory: Directory) -> Directory:
             device = MfaDevice(name="phone", secret=secret, created_s=at_s)

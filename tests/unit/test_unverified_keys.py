@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from iam.evaluate import Decision, Request, evaluate, load
+from iam.evaluate import Decision, Request, evaluate, load_policy
 from iam.patterns import UNVERIFIED
 
 EMAIL = "id.example.com:email"
@@ -16,7 +16,7 @@ ANYTHING = {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}
 
 
 def decide(*statements: dict[str, Any], verified: bool, key: str = "home/a@x.org/1") -> Decision:
-    policy = load(json.dumps({"Version": "2012-10-17", "Statement": statements}))
+    policy = load_policy(json.dumps({"Version": "2012-10-17", "Statement": statements}))
     context = {EMAIL: "a@x.org", "s3:prefix": "a@x.org"} | ({} if verified else {UNVERIFIED: EMAIL})
     return evaluate([policy], Request("s3:GetObject", f"arn:aws:s3:::{key}", context))
 

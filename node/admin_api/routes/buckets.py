@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from fastapi import APIRouter, Request
 
-from iam.model import owner_shown
+from iam.model import owner_display_name
 from node.admin_api import models
 from node.admin_api.access import AccessControl, Requester
 from node.admin_api.routes.identities import paginate
@@ -58,7 +58,7 @@ async def bucket_model(
     return models.Bucket(
         name=info.name,
         created_s=info.created_s,
-        owner=owner_shown(info.owner),
+        owner=owner_display_name(info.owner),
         objects=None if usage is None else usage.objects,
         size_bytes=None if usage is None else usage.size_bytes,
         older_versions=None if usage is None else usage.older_versions,

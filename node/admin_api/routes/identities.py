@@ -56,7 +56,7 @@ def user_model(allowed: AuthorizedDirectory, user: StoredUser) -> models.User:
     sees_policies = allowed.may("iam:ListAttachedUserPolicies", UserName=user.name)
     sees_keys = allowed.may("iam:ListAccessKeys", UserName=user.name)
     sees_groups = allowed.may("iam:ListGroupsForUser", UserName=user.name)
-    groups = tuple(group.name for group in allowed.directory.groups_of.get(user.name, ()))
+    groups = tuple(group.name for group in allowed.directory.groups_by_user.get(user.name, ()))
     return models.User(
         name=user.name,
         enabled=user.enabled,
@@ -65,7 +65,7 @@ def user_model(allowed: AuthorizedDirectory, user: StoredUser) -> models.User:
         groups=groups if sees_groups else None,
         keys=tuple(key.id for key in user.access_keys) if sees_keys else None,
         created_s=user.created_s,
-        canonical_id=canonical_id(allowed.directory.owner or user.first_name),
+        canonical_id=canonical_id(allowed.directory.owner or user.stable_name),
     )
 
 

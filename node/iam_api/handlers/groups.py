@@ -34,7 +34,7 @@ async def list_groups(call: Call) -> Element:
 
 async def list_for_user(call: Call) -> Element:
     ops.get_user(call.identities, call["UserName"])
-    return _listed(call, call.identities.groups_of.get(call["UserName"], ()))
+    return _listed(call, call.identities.groups_by_user.get(call["UserName"], ()))
 
 
 def _listed(call: Call, groups: tuple[Group, ...]) -> Element:
@@ -55,7 +55,6 @@ async def remove_user(call: Call) -> None:
 
 
 async def update(call: Call) -> None:
-    """Changes the group's name or path."""
     name = call["GroupName"]
 
     def change(directory: Directory) -> Directory:

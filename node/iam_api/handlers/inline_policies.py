@@ -20,7 +20,7 @@ def identity_lookup_kwargs(call: Call) -> dict[str, Any]:
 
 
 def find_identity(call: Call, directory: Directory) -> Holder:
-    return ops.holder_of(directory, **identity_lookup_kwargs(call))
+    return ops.get_holder(directory, **identity_lookup_kwargs(call))
 
 
 async def put(call: Call) -> None:

@@ -99,7 +99,7 @@ def _element(policy: Policy, version: PolicyVersion, *, with_document: bool) -> 
 
 async def _change(call: Call, change: Callable[[Policy], Policy]) -> Policy:
     made = await call.change(
-        lambda directory: policies.with_policy(
+        lambda directory: policies.replace_policy(
             directory, change(policy_by_arn(directory, call["PolicyArn"]))
         )
     )

@@ -6,7 +6,7 @@ import msgspec
 
 from iam import decide
 from iam.document import PolicyKind
-from iam.evaluate import Decision, Request, evaluate, load
+from iam.evaluate import Decision, Request, evaluate, load_policy
 from iam.model import Directory, PrincipalKind, Role, iam_arn
 from iam.new_policies import parse_new
 from iam.session import MAX_TOKEN_BYTES, Session
@@ -94,7 +94,7 @@ async def assume_role_with_web_identity(call: Call) -> Element:
         context["sts:TransitiveTagKeys"] = token.transitive
     if role is None or not all(
         evaluate(
-            [load(role.trust, PolicyKind.TRUST)],
+            [load_policy(role.trust, PolicyKind.TRUST)],
             Request(action, call["RoleArn"], context, provider, "Federated"),
         )
         is Decision.ALLOW

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from iam.document import PolicyKind
-from iam.evaluate import CompiledPolicy, Decision, Request, evaluate, load
+from iam.evaluate import CompiledPolicy, Decision, Request, evaluate, load_policy
 from iam.model import Directory, Group, Holder, iam_arn, principal_id
 from node.iam_api.errors import Refused
 from node.iam_api.responses import Element
@@ -23,8 +23,8 @@ async def simulate_principal_policy(call: Call) -> Element:
     arn, directory = call["PolicySourceArn"], call.identities
     holder = _by_arn(directory, arn)
     if isinstance(holder, Group):
-        policies = [load(directory.policy_index[name].document) for name in holder.policies]
-        policies += [load(policy.document) for policy in holder.inline]
+        policies = [load_policy(directory.policy_index[name].document) for name in holder.policies]
+        policies += [load_policy(policy.document) for policy in holder.inline]
         return _simulated(call, policies, {}, "")
     own = {"aws:PrincipalArn": arn, "aws:PrincipalAccount": directory.account}
     if holder.name in directory.user_index and ":user/" in arn:
@@ -32,7 +32,9 @@ async def simulate_principal_policy(call: Call) -> Element:
             "aws:username": holder.name,
             "aws:userid": principal_id(directory.account, holder),
         }
-    boundary = [load(directory.policy_index[holder.boundary].document)] if holder.boundary else []
+    boundary = (
+        [load_policy(directory.policy_index[holder.boundary].document)] if holder.boundary else []
+    )
     return _simulated(call, directory.compiled_policies(holder), own, arn, boundary)
 
 
@@ -59,11 +61,11 @@ def _simulated(
             "InvalidInput",
             f"A simulation can evaluate at most {MAX_SIMULATED_REQUESTS} combinations of action and resource.",
         )
-    every = [*policies, *(load(text) for text in call.get("PolicyInputList") or ())]
+    every = [*policies, *(load_policy(text) for text in call.get("PolicyInputList") or ())]
     if call.get("ResourcePolicy"):
-        every.append(load(call["ResourcePolicy"], PolicyKind.RESOURCE))
+        every.append(load_policy(call["ResourcePolicy"], PolicyKind.RESOURCE))
     if call.get("PermissionsBoundaryPolicyInputList"):  # replaces the stored boundary
-        boundary = [load(text) for text in call["PermissionsBoundaryPolicyInputList"]]
+        boundary = [load_policy(text) for text in call["PermissionsBoundaryPolicyInputList"]]
     context = {
         entry.get("ContextKeyName", ""): entry.get("ContextKeyValues", ())
         for entry in call.get("ContextEntries") or ()

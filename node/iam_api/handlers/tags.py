@@ -15,7 +15,7 @@ from node.iam_api.types import Call
 def _tagged(call: Call, directory: Directory) -> User | Role | Policy:
     if "PolicyArn" in call.given:
         policy = policy_by_arn(directory, call["PolicyArn"])
-        return policies.stored_policy(directory, policy.name)
+        return policies.get_custom_policy(directory, policy.name)
     found = find_identity(call, directory)
     assert not isinstance(found, Group)
     return found

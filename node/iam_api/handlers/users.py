@@ -71,7 +71,7 @@ async def delete(call: Call) -> None:
             for what, there in (
                 ("access keys", user.access_keys),
                 ("policies", user.policies or user.inline),
-                ("groups", directory.groups_of.get(name)),
+                ("groups", directory.groups_by_user.get(name)),
                 ("MFA devices", any(device.user == name for device in directory.mfa_devices)),
             ):
                 if there:

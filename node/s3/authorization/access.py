@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Any
 from iam.decide import POLICY_ACTIONS
 from iam.document import PolicyKind, parse
 from iam.errors import AuthError, MalformedPolicy
-from iam.evaluate import Decision, compiled, load
-from iam.ids import with_ids
+from iam.evaluate import Decision, compile_policy, load_policy
+from iam.ids import bind_principal_ids
 from iam.minio.requests import DEFAULT_ENCRYPTION, STORED_TAG_KEYS
-from iam.model import canonical_id, owner_shown
+from iam.model import canonical_id, owner_display_name
 from iam.patterns import OBJECT_TAGS, ObjectTagsNeeded
 from iam.public import is_public
 from node import limits
@@ -84,7 +84,7 @@ class TargetResource:
 
 
 # Stands in for an ACL grant during policy evaluation.
-_ACL_AS_POLICY = load(
+_ACL_AS_POLICY = load_policy(
     '{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::*"}}',
     PolicyKind.RESOURCE,
 )
@@ -130,7 +130,7 @@ class Access:
             ids = await principals.resolve_ids(
                 self._store, self._identity, info, document, deadline
             )
-            policy, public = compiled(with_ids(document, ids)), is_public(document)
+            policy, public = compile_policy(bind_principal_ids(document, ids)), is_public(document)
         return BucketRules(
             generation=info.generation,
             owner=info.owner,
@@ -233,7 +233,7 @@ class Access:
         """Raises AuthError unless the bucket's owner is the one that the client expects."""
         info = await self._store.head_bucket(bucket, deadline=request.deadline)
         account = self._identity.account_of(info.owner)
-        if expected not in (account, owner_shown(info.owner), canonical_id(info.owner)):
+        if expected not in (account, owner_display_name(info.owner), canonical_id(info.owner)):
             raise AuthError("AccessDenied", "Access Denied")
 
     async def _allows(
@@ -339,7 +339,7 @@ def _names_of(request: Request, *, ignore_public: bool) -> frozenset[str]:
     if caller.anonymous:
         return frozenset() if ignore_public else frozenset({acl.ALL_USERS})
     # A grant to an account reaches its users and roles only through the account's own policies.
-    mine = frozenset({canonical_id(request.owner)} if caller.speaks_for_owner else ())
+    mine = frozenset({canonical_id(request.owner)} if caller.is_owner else ())
     return mine if ignore_public else mine | acl.PUBLIC
 
 

@@ -122,7 +122,7 @@ def _signature_context(request: Request, now_s: float) -> Mapping[str, str]:
         kind = "POST"
     else:
         return {}
-    version = "AWS" if claim.by_version_2 else "AWS4-HMAC-SHA256"
+    version = "AWS" if claim.is_sigv2 else "AWS4-HMAC-SHA256"
     found = {"s3:signatureversion": version, "s3:authType": kind}
     when = codec.parse_http_date(claim.amz_date) if claim.kind is AuthKind.PRESIGNED else None
     if when is not None:
