@@ -75,22 +75,14 @@ def _any_pattern(patterns: Sequence[Pattern], value: str, context: Context) -> b
 
 
 def _ignoring_case(values: Sequence[str], variables: bool) -> Test:
-    patterns = [
-        Pattern(
-            tuple(
-                _folded(token)
-                for token in parse_tokens(value, wildcards=False, variables=variables)
-            )
-        )
-        for value in values
-    ]
+    parsed = (parse_tokens(value, wildcards=False, variables=variables) for value in values)
+    patterns = [Pattern(tuple(map(_folded, tokens))) for tokens in parsed]
     if not any(pattern.has_variables for pattern in patterns):
         return lambda value, context: _any_pattern(patterns, value.casefold(), context)
 
-    def test(value: str, context: Context) -> bool | None:
-        return _any_pattern(patterns, value.casefold(), _CaseFoldedContext(context))
-
-    return test
+    return lambda value, context: _any_pattern(
+        patterns, value.casefold(), _CaseFoldedContext(context)
+    )
 
 
 def _folded(token: Token) -> Token:

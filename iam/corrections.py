@@ -8,7 +8,7 @@ import msgspec
 
 from .directory import next_version
 from .imports import IamExport, ImportPlan, ImportStep, plan_import
-from .model import Directory
+from .model import AccessKey, Directory, Policy
 
 
 def correction(directory: Directory, export: IamExport, *, root: str, now_s: float) -> ImportPlan:
@@ -28,24 +28,17 @@ def correction(directory: Directory, export: IamExport, *, root: str, now_s: flo
         for name, each in keys.items()
     ]
     edit = msgspec.structs.replace
+
+    def correct_key(key: AccessKey) -> AccessKey:
+        return edit(key, policy=keys[key.id].text) if key.id in keys else key
+
+    def correct_policy(old: Policy) -> Policy:
+        outdated = policies.get(old.name)
+        return old if outdated is None else edit(old, document=outdated.text, changed_s=now_s)
+
+    users = (edit(u, access_keys=tuple(map(correct_key, u.access_keys))) for u in directory.users)
     new = next_version(
-        directory,
-        policies=tuple(
-            edit(each, document=policies[each.name].text, changed_s=now_s)
-            if each.name in policies
-            else each
-            for each in directory.policies
-        ),
-        users=tuple(
-            edit(
-                user,
-                access_keys=tuple(
-                    edit(key, policy=keys[key.id].text) if key.id in keys else key
-                    for key in user.access_keys
-                ),
-            )
-            for user in directory.users
-        ),
+        directory, policies=tuple(map(correct_policy, directory.policies)), users=tuple(users)
     )
     return replace(
         found,

@@ -90,8 +90,7 @@ def authorize(
     resource_policy: AnyPolicy | None = None,
     owner: str = "",
 ) -> Decision:
-    """Evaluates an authenticated principal's request. ``owner`` owns the resource; "" means the principal's
-    account.
+    """Evaluates a principal's request. ``owner`` owns the resource; "" means the principal's account.
 
     The principal's condition keys (such as aws:username) are set here and override any in the request.
     """
@@ -317,9 +316,8 @@ def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPo
 
 
 def _boundary(identities: Directory, holder: User | Role) -> tuple[CompiledPolicy, ...]:
-    return (
-        (load_policy(identities.policy_index[holder.boundary].document),) if holder.boundary else ()
-    )
+    name = holder.boundary
+    return (load_policy(identities.policy_index[name].document),) if name else ()
 
 
 def _tag_keys(tags: Tags) -> dict[str, ContextValue]:

@@ -102,7 +102,7 @@ def remove_user(directory: Directory, name: str) -> Directory:
 
 def move_user(directory: Directory, name: str, path: str) -> Directory:
     check_path(path)
-    return _update_user(directory, name, path=path)
+    return update_holder(directory, get_user(directory, name), path=path)
 
 
 def rename_user(directory: Directory, name: str, new: str) -> Directory:
@@ -132,22 +132,22 @@ def rename_user(directory: Directory, name: str, new: str) -> Directory:
 
 
 def set_user_enabled(directory: Directory, name: str, enabled: bool) -> Directory:
-    return _update_user(directory, name, enabled=enabled)
+    return update_holder(directory, get_user(directory, name), enabled=enabled)
 
 
 def add_access_key(directory: Directory, user_name: str, key: AccessKey) -> Directory:
     check_key(key)
     if key.id in directory.all_key_ids:
         raise AccessKeyExists(key.id)
-    keys = get_user(directory, user_name).access_keys
-    check_limit("access key", user_name, len(keys), MAX_ACCESS_KEYS)
-    return _update_user(directory, user_name, access_keys=(*keys, key))
+    user = get_user(directory, user_name)
+    check_limit("access key", user_name, len(user.access_keys), MAX_ACCESS_KEYS)
+    return update_holder(directory, user, access_keys=(*user.access_keys, key))
 
 
 def remove_access_key(directory: Directory, access_key_id: str) -> Directory:
     user, key = _get_key(directory, access_key_id)
     keys = tuple(each for each in user.access_keys if each is not key)
-    return _update_user(directory, user.name, access_keys=keys)
+    return update_holder(directory, user, access_keys=keys)
 
 
 def change_access_key(directory: Directory, key: AccessKey) -> Directory:
@@ -166,7 +166,7 @@ def set_tags(directory: Directory, holder: User | Role | Policy, tags: Tags) -> 
     tagged = msgspec.structs.replace(holder, tags=tags)
     if isinstance(tagged, Policy):
         return next_version(directory, policies=replace_by_name(directory.policies, tagged))
-    return replace_holder(directory, tagged)
+    return update_holder(directory, tagged)
 
 
 # ---- roles --------------------------------------------------------------------------------------
@@ -239,18 +239,14 @@ def add_member(directory: Directory, group_name: str, user_name: str) -> Directo
     if user_name in group.members:
         return directory
     check_limit("member", group_name, len(group.members), MAX_MEMBERS)
-    return replace_holder(
-        directory, msgspec.structs.replace(group, members=(*group.members, user_name))
-    )
+    return update_holder(directory, group, members=(*group.members, user_name))
 
 
 def remove_member(directory: Directory, group_name: str, user_name: str) -> Directory:
     group = get_group(directory, group_name)
     if user_name not in group.members:
         raise NotAMember(user_name, group_name)
-    return replace_holder(
-        directory, msgspec.structs.replace(group, members=remove_name(group.members, user_name))
-    )
+    return update_holder(directory, group, members=remove_name(group.members, user_name))
 
 
 # ---- helpers ------------------------------------------------------------------------------------
@@ -324,16 +320,14 @@ def get_holder(directory: Directory, *, user: str = "", group: str = "", role: s
     return get_role(directory, role)
 
 
-def replace_holder(directory: Directory, holder: Holder) -> Directory:
+def update_holder(directory: Directory, holder: Holder, **fields: object) -> Directory:
+    """Stores a user, group or role, with the given fields changed, in place of the one of the same name."""
+    holder = msgspec.structs.replace(holder, **fields)
     if isinstance(holder, User):
         return next_version(directory, users=replace_by_name(directory.users, holder))
     if isinstance(holder, Group):
         return next_version(directory, groups=replace_by_name(directory.groups, holder))
     return next_version(directory, roles=replace_by_name(directory.roles, holder))
-
-
-def _update_user(directory: Directory, name: str, **fields: object) -> Directory:
-    return replace_holder(directory, msgspec.structs.replace(get_user(directory, name), **fields))
 
 
 def _get_key(directory: Directory, access_key_id: str) -> tuple[User, AccessKey]:
@@ -346,7 +340,7 @@ def _get_key(directory: Directory, access_key_id: str) -> tuple[User, AccessKey]
 def _replace_key(directory: Directory, key: AccessKey) -> Directory:
     user, old = _get_key(directory, key.id)
     keys = tuple(key if each is old else each for each in user.access_keys)
-    return _update_user(directory, user.name, access_keys=keys)
+    return update_holder(directory, user, access_keys=keys)
 
 
 def replace_by_name(items: tuple[_T, ...], new: _T) -> tuple[_T, ...]:
@@ -361,6 +355,6 @@ def remove_name(names: tuple[str, ...], name: str) -> tuple[str, ...]:
 check_room = check_limit
 changed = next_version
 holder_of = get_holder
-with_holder = replace_holder
+with_holder = update_holder
 replaced = replace_by_name
 without = remove_name

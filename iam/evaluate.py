@@ -165,23 +165,17 @@ class CompiledStatement:
         return found is not self._not_resource
 
 
-class _InMinioDialect(MinioStatement):
-    def applies(self, action: str, request: Request, context: Context) -> bool:
-        assert request.permission is not None, "`evaluate` sets it"
-        return self.matches(request.permission, request, context)
-
-
 class CompiledPolicy:
     __slots__ = ("_allows", "_denies", "minio")
 
     def __init__(self, document: Document) -> None:
         trust = document.kind is PolicyKind.TRUST
         self.minio = document.minio
-        allows: list[CompiledStatement | _InMinioDialect] = []
-        denies: list[CompiledStatement | _InMinioDialect] = []
+        allows: list[CompiledStatement | MinioStatement] = []
+        denies: list[CompiledStatement | MinioStatement] = []
         for statement in document.statements:
             compiled = (
-                _InMinioDialect(statement, document.kind)
+                MinioStatement(statement, document.kind)
                 if document.minio
                 else CompiledStatement(statement, variables=document.variables, trust=trust)
             )

@@ -160,8 +160,7 @@ def invalid_principal(text: str) -> MalformedPolicy:
 
 
 def assign_owner_names(old: Directory, new: Directory) -> Directory:
-    """Gives each new user a unique owner name, so that they do not inherit a deleted namesake's buckets and
-    objects.
+    """Gives each new user a unique owner name, so that they do not inherit a deleted namesake's buckets or objects.
 
     Users of other accounts need none, because their account owns what they create.
     """

@@ -16,7 +16,7 @@ from .directory import (
     next_version,
     remove_name,
     replace_by_name,
-    replace_holder,
+    update_holder,
 )
 from .errors import (
     NoSuchInlinePolicy,
@@ -99,9 +99,7 @@ def attach(
     if policy in holder.policies:
         return directory
     check_limit("attached policy", holder.name, len(holder.policies), MAX_ATTACHED)
-    return replace_holder(
-        directory, msgspec.structs.replace(holder, policies=(*holder.policies, policy))
-    )
+    return update_holder(directory, holder, policies=(*holder.policies, policy))
 
 
 def detach(
@@ -112,9 +110,7 @@ def detach(
     holder = get_holder(directory, user=user, group=group, role=role)
     if policy not in holder.policies:
         raise NotAttached(policy, holder.name)
-    return replace_holder(
-        directory, msgspec.structs.replace(holder, policies=remove_name(holder.policies, policy))
-    )
+    return update_holder(directory, holder, policies=remove_name(holder.policies, policy))
 
 
 def put_inline(directory: Directory, holder: Holder, name: str, document: str | bytes) -> Directory:
@@ -122,21 +118,21 @@ def put_inline(directory: Directory, holder: Holder, name: str, document: str | 
     others = tuple(policy for policy in holder.inline if policy.name != name)
     check_limit("inline policy", holder.name, len(others), MAX_INLINE)
     policy = InlinePolicy(name=name, document=parse_new(document).text)
-    return replace_holder(directory, msgspec.structs.replace(holder, inline=(*others, policy)))
+    return update_holder(directory, holder, inline=(*others, policy))
 
 
 def remove_inline(directory: Directory, holder: Holder, name: str) -> Directory:
     others = tuple(policy for policy in holder.inline if policy.name != name)
     if len(others) == len(holder.inline):
         raise NoSuchInlinePolicy(name, holder.name)
-    return replace_holder(directory, msgspec.structs.replace(holder, inline=others))
+    return update_holder(directory, holder, inline=others)
 
 
 def set_boundary(directory: Directory, holder: User | Role, policy: str) -> Directory:
     """Sets the permissions boundary of a user or role, or removes it if `policy` is ""."""
     if policy and policy not in directory.policy_index:
         raise NoSuchPolicy(policy)
-    return replace_holder(directory, msgspec.structs.replace(holder, boundary=policy))
+    return update_holder(directory, holder, boundary=policy)
 
 
 def get_custom_policy(directory: Directory, name: str) -> Policy:

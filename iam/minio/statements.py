@@ -72,10 +72,11 @@ class MinioStatement:
             *(t.keys for t in texts)
         )
 
-    def matches(self, permission: Permission, request: Request, context: Context) -> bool:
+    def applies(self, action: str, request: Request, context: Context) -> bool:
+        assert request.permission is not None, "`evaluate` sets it"
         if self._anonymous_only and request.principal:
             return False
-        resource = self._resource_to_match(permission, request)
+        resource = self._resource_to_match(request.permission, request)
         if resource is None:
             return False
         if not self._keys.isdisjoint(context.get(UNVERIFIED)):

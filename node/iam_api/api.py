@@ -128,27 +128,19 @@ class QueryApi:
     # ---- request handling ------------------------------------------------------------------------
     async def _form(self, scope: Connection, receive: Receive) -> tuple[dict[str, Any], bytes]:
         """Returns the parameters from the body and the query string, and the raw body for its digest."""
-        receive = with_receive_timeout(receive)
-        body = bytearray()
-        more = True
-        while more:
-            message = await receive()
-            if message["type"] == STALLED or message["type"] == "http.disconnect":
-                raise Refused("IncompleteSignature", "The request body is incomplete.")
-            body += message.get("body", b"")
-            more = message.get("more_body", False)
-            if len(body) > limits.QUERY_BODY_BYTES:
-                raise Refused(
-                    "ValidationError",
-                    f"The request body must not exceed {limits.QUERY_BODY_BYTES} bytes.",
-                )
+        body = await read_body(receive, limits.QUERY_BODY_BYTES)
+        if body is None:
+            raise Refused("IncompleteSignature", "The request body is incomplete.")
+        if len(body) > limits.QUERY_BODY_BYTES:
+            message = f"The request body must not exceed {limits.QUERY_BODY_BYTES} bytes."
+            raise Refused("ValidationError", message)
         query = b"&".join(
             part
             for part in scope["query_string"].split(b"&")
             if part and not part.startswith(b"X-Amz-")
         )
-        both = b"&".join(part for part in (bytes(body), query) if part)
-        return parameters.parse_nested_form(both), bytes(body)
+        both = b"&".join(part for part in (body, query) if part)
+        return parameters.parse_nested_form(both), body
 
     async def _serve(
         self, scope: Connection, receive: Receive, action: _ActionName, until: float
@@ -207,6 +199,19 @@ class QueryApi:
                 f"User: {call.caller.principal.arn} is not authorized to perform: "
                 f"{authorization.describe_denied(row, denied)}",
             )
+
+
+async def read_body(receive: Receive, max_bytes: int) -> bytes | None:
+    """Returns the body, or None if it is incomplete. Stops reading as soon as it is longer than `max_bytes`."""
+    receive = with_receive_timeout(receive)
+    body = bytearray()
+    while True:
+        message = await receive()
+        if message["type"] in (STALLED, "http.disconnect"):
+            return None
+        body += message.get("body", b"")
+        if len(body) > max_bytes or not message.get("more_body", False):
+            return bytes(body)
 
 
 def _row(form: dict[str, Any]) -> Action:

@@ -108,15 +108,11 @@ def boundary_arn(directory: Directory, found: User | Role) -> str:
     return policy_arn(directory, directory.policy_index[found.boundary])
 
 
-def id_of(directory: Directory, found: Holder) -> str:
-    return principal_id(directory.account, found)
-
-
 def _holder(kind: str, directory: Directory, found: Holder) -> Element:
     return {
         "Path": found.path,
         f"{kind}Name": found.name,
-        f"{kind}Id": id_of(directory, found),
+        f"{kind}Id": principal_id(directory.account, found),
         "Arn": iam_arn(directory.account, kind.lower(), found.name, found.path),
         "CreateDate": format_timestamp(found.created_s),
     }

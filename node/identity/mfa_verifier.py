@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from iam import accounts, mfa
 from iam.errors import WrongCode
 from node import limits
@@ -41,12 +43,9 @@ class MfaVerifier:
                 self._failures.pop(next(iter(self._failures)))
             self._failures[key] = count + 1, self._clock.monotonic()
             raise
+        use_code = partial(mfa.use_code, name=device, user=user, code=code, now_s=now_s)
         await self._replica.change(
-            lambda directory: accounts.modify_account(
-                directory,
-                account,
-                lambda inside: mfa.use_code(inside, device, user, code, now_s=now_s),
-            ),
+            lambda directory: accounts.modify_account(directory, account, use_code),
             deadline=deadline,
         )
         self._failures.pop(key, None)

@@ -92,12 +92,12 @@ class DirectoryReplica:
         self._highest_seen = highest_seen
         self._below = below
         self._log = structlog.get_logger("holdfast.identity")
-        self._known: DirectorySnapshot | None = None
+        self.known: DirectorySnapshot | None = None  # the current snapshot, however old
         self._verified = False  # whether `known` came from a quorum read
         self._local_copy: tuple[int, DecryptedDirectory] | None = None  # as found at start-up
         self._to_keep: tuple[int, bytes] | None = None  # the copy to write to the local drives
         self._rewrap = False
-        self._problem = ""
+        self.problem = ""  # why the stored directory cannot be opened
         self._begun = float("-inf")  # when the last read began
         self._fresh_at = float("-inf")  # when the last successful read began
         self._behind_since: float | None = None
@@ -126,20 +126,11 @@ class DirectoryReplica:
                 await task
 
     # ---- reading --------------------------------------------------------------------------------------
-    @property
-    def known(self) -> DirectorySnapshot | None:
-        """The current snapshot, however old, or None before the first one is loaded."""
-        return self._known
-
-    @property
-    def problem(self) -> str:
-        """Why the stored directory cannot be opened, or "" if it can."""
-        return self._problem
 
     @property
     def lag_s(self) -> float:
         """How long this node has known that its replica is stale."""
-        known = self._known
+        known = self.known
         if known is not None and known.version >= self._highest_seen():
             self._behind_since = None
             return 0.0
@@ -154,13 +145,13 @@ class DirectoryReplica:
         try:
             return await self.at_least(wanted, deadline=deadline)
         except Unavailable:
-            known = self._known  # the local copy may have been loaded in the meantime
+            known = self.known  # the local copy may have been loaded in the meantime
             if known is None or known.version < wanted:
                 raise
             return known
 
     async def at_least(self, version: int, *, deadline: float) -> DirectorySnapshot:
-        known = self._known
+        known = self.known
         if known is not None and known.version >= version:
             return known
         found = await self.newest(deadline=deadline)
@@ -185,8 +176,8 @@ class DirectoryReplica:
                 raise self._timed_out() from None
             if failure is not None:
                 raise failure
-        assert self._known is not None
-        return self._known
+        assert self.known is not None
+        return self.known
 
     def _timed_out(self) -> DeadlineExceeded:
         self._metrics.config_read_timeout("iam")
@@ -249,21 +240,21 @@ class DirectoryReplica:
         if not self._is_newer(document):
             return
         try:
-            remembered = self._known.data_key if self._known else None
+            remembered = self.known.data_key if self.known else None
             opened = self._cipher.open(document.data, remembered)
         except IamError as error:
-            if self._problem != str(error):
-                self._problem = str(error)
-                self._log.error("IAM directory cannot be opened", problem=self._problem)
-            raise IdentityUnreadable(self._problem) from error
-        self._problem = ""
+            if self.problem != str(error):
+                self.problem = str(error)
+                self._log.error("IAM directory cannot be opened", problem=self.problem)
+            raise IdentityUnreadable(self.problem) from error
+        self.problem = ""
         self._rewrap = opened.rewrap
         self._verified = True
         self._apply(DirectorySnapshot(opened.directory, document.version, opened.data_key))
         self._keep(document.version, document.data, opened.data_key)
 
     def _apply(self, known: DirectorySnapshot) -> None:
-        self._known = known
+        self.known = known
         self._publish(VERSION_NAME, known.version)
         self._metrics.identity_version(known.version)
 
@@ -284,7 +275,7 @@ class DirectoryReplica:
         self._fall_back()
 
     def _fall_back(self) -> None:
-        if self._known is not None or self._local_copy is None:
+        if self.known is not None or self._local_copy is None:
             return
         version, opened = self._local_copy
         self._rewrap = opened.rewrap
@@ -402,7 +393,7 @@ class DirectoryReplica:
             )
 
     def _version(self) -> int:
-        return -1 if self._known is None else self._known.version
+        return -1 if self.known is None else self.known.version
 
     # ---- notifications from peers ---------------------------------------------------------------------
     async def handle_announcement(self, payload: bytes) -> bytes:

@@ -59,14 +59,8 @@ class Sessions:
         """Issues a session with the caller's own permissions, and returns it with its token."""
         parent = await self._find(caller.access_key, deadline=deadline)
         session = self._new(duration_s)
-        return self._sealed(
-            msgspec.structs.replace(
-                session,
-                mfa_s=mfa_s,
-                parent=caller.access_key,
-                proof=compute_parent_mac(parent.secret, session.access_key_id),
-            )
-        )
+        proof = compute_parent_mac(parent.secret, session.access_key_id)
+        return self._sealed(session, mfa_s=mfa_s, parent=caller.access_key, proof=proof)
 
     def of_role(
         self,
@@ -83,18 +77,16 @@ class Sessions:
     ) -> tuple[Session, str]:
         """Issues a session for a role, optionally restricted by inline and managed session policies."""
         return self._sealed(
-            msgspec.structs.replace(
-                self._new(duration_s),
-                account=account,
-                role=role.name,
-                role_created_s=role.created_s,
-                name=name,
-                policy=policy,
-                policies=policies,
-                claims=claims or {},
-                mfa_s=mfa_s,
-                transitive=transitive,
-            )
+            self._new(duration_s),
+            account=account,
+            role=role.name,
+            role_created_s=role.created_s,
+            name=name,
+            policy=policy,
+            policies=policies,
+            claims=claims or {},
+            mfa_s=mfa_s,
+            transitive=transitive,
         )
 
     def _new(self, duration_s: int) -> Session:
@@ -106,7 +98,8 @@ class Sessions:
             expires_s=now_s + duration_s,
         )
 
-    def _sealed(self, session: Session) -> tuple[Session, str]:
+    def _sealed(self, session: Session, **fields: object) -> tuple[Session, str]:
+        session = msgspec.structs.replace(session, **fields)
         return session, seal_session(session, self._keys[0], self._rng.bytes(NONCE_BYTES))
 
     async def credential(self, access_key: str, token: str, *, deadline: float) -> Credential:

@@ -10,6 +10,7 @@ import hashlib
 import hmac
 import uuid
 from collections.abc import Callable
+from functools import partial
 from urllib.parse import parse_qs, unquote
 
 import msgspec
@@ -19,8 +20,9 @@ from iam.sigv4 import AuthKind, PayloadKind, RequestParts, content_sha256_mismat
 from node.errors import Shed
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
-from node.http.asgi import STALLED, Receive, Send, with_receive_timeout
+from node.http.asgi import Receive, Send
 from node.http.asgi import Scope as Connection
+from node.iam_api.api import read_body
 from node.identity.callers import SigningScope
 from node.identity.service import Identity
 from node.minio_admin import errors
@@ -73,9 +75,7 @@ class MinioAdminApi:
         name, code = _UNKNOWN if route is None else path, ""
         headers = [(b"Server", b"Holdfast"), (b"Cache-Control", b"no-store")]
 
-        async def attempt(until: float) -> tuple[int, bytes]:
-            return await self._serve(scope, receive, path, route, until)
-
+        attempt = partial(self._serve, scope, receive, path, route)
         try:
             status, body = await self._guard.run(
                 "madmin", "request", _POLICY, None, attempt, deadline=began + _POLICY.total_s
@@ -119,7 +119,11 @@ class MinioAdminApi:
                 "NotImplemented",
                 f"Holdfast does not implement {scope['method']} {path} of the MinIO admin API",
             )
-        body = await _body(receive, route.max_bytes)
+        body = await read_body(receive, route.max_bytes)
+        if body is None:
+            raise invalid_argument("the request body is incomplete")
+        if len(body) > route.max_bytes:
+            raise invalid_argument(f"the request body must not exceed {route.max_bytes} bytes")
         digest = hashlib.sha256(body).hexdigest()
         if found.auth.kind is not AuthKind.HEADER or found.auth.payload is not PayloadKind.SIGNED:
             raise invalid_argument(
@@ -138,10 +142,7 @@ class MinioAdminApi:
                     "the body is not encrypted with the caller's secret key"
                 ) from None
         call = MinioAdminRequest(
-            query={
-                name: tuple(values)
-                for name, values in parse_qs(scope["query_string"].decode("latin-1")).items()
-            },
+            query=parse_qs(scope["query_string"].decode("latin-1")),
             body=body,
             caller=found.caller,
             scope={**scope, OPERATION: path},
@@ -157,18 +158,3 @@ class MinioAdminApi:
         if route.encrypted_response:
             data = await self._sealer.seal(secret, data)
         return route.status, data
-
-
-async def _body(receive: Receive, max_bytes: int) -> bytes:
-    receive = with_receive_timeout(receive)
-    body = bytearray()
-    more = True
-    while more:
-        message = await receive()
-        if message["type"] in (STALLED, "http.disconnect"):
-            raise invalid_argument("the request body is incomplete")
-        body += message.get("body", b"")
-        more = message.get("more_body", False)
-        if len(body) > max_bytes:
-            raise invalid_argument(f"the request body must not exceed {max_bytes} bytes")
-    return bytes(body)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import msgspec
@@ -12,7 +11,7 @@ from node.admin_api import models
 from node.buckets.quota import quota_of, set_quota
 from node.errors import Unavailable
 from node.minio_admin.types import MinioAdminRequest, Refused
-from node.model.buckets import BucketInfo, BucketUsage, Quota
+from node.model.buckets import Quota
 
 _ONLINE = "online"
 
@@ -142,17 +141,13 @@ async def usage(call: MinioAdminRequest) -> Any:
     names = [bucket.name for bucket in await store.list_buckets(deadline=call.deadline)]
     found = await store.usage(names, deadline=call.deadline) if names else {}
     drives = [drive for node in status.nodes for drive in node.drives]
-    total, free = (
-        sum(getattr(d, f"{what}_bytes") or 0 for d in drives) for what in ("total", "free")
-    )
-
-    def every(count: Callable[[BucketUsage], int]) -> int:
-        return sum(map(count, found.values()))
+    total = sum(drive.total_bytes or 0 for drive in drives)
+    free = sum(drive.free_bytes or 0 for drive in drives)
 
     return {
         "lastUpdate": format_iso_date(call.services.clock.now()),
-        "objectsCount": every(lambda each: each.objects),
-        "objectsTotalSize": every(lambda each: each.size_bytes),
+        "objectsCount": sum(each.objects for each in found.values()),
+        "objectsTotalSize": sum(each.size_bytes for each in found.values()),
         "bucketsCount": len(names),
         "bucketsUsageInfo": {
             name: {
@@ -215,10 +210,6 @@ async def service(call: MinioAdminRequest) -> Any:
 
 
 # ---- quotas -----------------------------------------------------------------------------------------
-def _quota_json(info: BucketInfo) -> dict[str, Any]:
-    size = quota_of(info.settings).size_bytes
-    kind = "hard" if size else ""
-    return {"quota": size, "size": size, "rate": 0, "requests": 0, "quotatype": kind}
 
 
 async def quota(call: MinioAdminRequest) -> Any:
@@ -227,7 +218,9 @@ async def quota(call: MinioAdminRequest) -> Any:
     found = next((each for each in buckets if each.name == bucket), None)
     if found is None:
         raise Refused("NoSuchBucket", "The specified bucket does not exist")
-    return _quota_json(found)
+    size = quota_of(found.settings).size_bytes
+    kind = "hard" if size else ""
+    return {"quota": size, "size": size, "rate": 0, "requests": 0, "quotatype": kind}
 
 
 async def put_quota(call: MinioAdminRequest) -> None:

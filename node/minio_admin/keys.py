@@ -11,7 +11,7 @@ import msgspec
 from iam import directory as ops
 from iam.canonical import format_iso_date
 from iam.errors import NoSuchAccessKey
-from iam.foreign_policies import inherits, is_empty, shown
+from iam.foreign_policies import inherits, is_empty, listed, shown
 from iam.model import AccessKey, Directory, Holder, KeyStatus, PrincipalKind, User
 from node.iam_api.local_client import AuthorizedDirectory
 from node.minio_admin.policies import to_minio_document, to_stored_document
@@ -205,8 +205,5 @@ def _implied(allowed: AuthorizedDirectory, owner: User) -> str:
     texts = [each.document for holder in holders for each in holder.inline]
     for name in dict.fromkeys(name for holder in holders for name in holder.policies):
         texts.append(to_minio_document(directory.policy_index[name]))
-    statements: list[Any] = []
-    for text in texts:
-        listed = json.loads(text)["Statement"]
-        statements += listed if isinstance(listed, list) else [listed]
+    statements = [each for text in texts for each in listed(json.loads(text)["Statement"])]
     return json.dumps({"Version": "2012-10-17", "Statement": statements})

@@ -122,11 +122,8 @@ async def _change(call: MinioAdminRequest, *, attaches: bool) -> Any:
             "The specified policy change is already in effect.",
         )
     member = "policiesAttached" if attaches else "policiesDetached"
-    now_s = call.services.clock.now()
-    return {
-        member: [policy_names.to_minio(name) for name in changed],
-        "updatedAt": format_iso_date(now_s),
-    }
+    names = [policy_names.to_minio(name) for name in changed]
+    return {member: names, "updatedAt": format_iso_date(call.services.clock.now())}
 
 
 async def _associate(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, TypeVar
 
@@ -48,7 +48,7 @@ class Services:
 class MinioAdminRequest:
     """An authenticated request. `body` is already decrypted."""
 
-    query: Mapping[str, tuple[str, ...]]
+    query: Mapping[str, Sequence[str]]
     body: bytes = field(repr=False)
     caller: Caller
     scope: Scope

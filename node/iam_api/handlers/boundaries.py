@@ -19,12 +19,12 @@ async def set_boundary(call: Call) -> None:
     """Sets the boundary, or removes it for the Delete actions, which have no PermissionsBoundary parameter."""
     await call.change(
         lambda directory: policies.set_boundary(
-            directory, _bounded(call, directory), requested_boundary(call, directory)
+            directory, get_user_or_role(call, directory), requested_boundary(call, directory)
         )
     )
 
 
-def _bounded(call: Call, directory: Directory) -> User | Role:
+def get_user_or_role(call: Call, directory: Directory) -> User | Role:
     found = find_identity(call, directory)
     assert not isinstance(found, Group)
     return found

@@ -8,7 +8,7 @@ import msgspec
 
 from iam import policies
 from iam.errors import NoSuchPolicy
-from iam.model import Directory, Group, Holder, Policy, PolicyVersion
+from iam.model import Directory, Group, Holder, Policy, PolicyVersion, principal_id
 from node.iam_api import responses
 from node.iam_api.errors import Refused
 from node.iam_api.handlers.inline_policies import find_identity, identity_lookup_kwargs
@@ -221,7 +221,7 @@ async def list_entities(call: Call) -> Element:
     found, rest = call.page(listed, lambda row: row[0])
     listed_by_kind = {
         f"Policy{kind}s": [
-            {f"{kind}Name": each.name, f"{kind}Id": responses.id_of(directory, each)}
+            {f"{kind}Name": each.name, f"{kind}Id": principal_id(directory.account, each)}
             for _, of_kind, each in found
             if of_kind == kind
         ]

@@ -7,7 +7,7 @@ import msgspec
 from iam import decide
 from iam.document import PolicyKind
 from iam.evaluate import Decision, Request, evaluate, load_policy
-from iam.model import Directory, PrincipalKind, Role, iam_arn
+from iam.model import Directory, PrincipalKind, Role, iam_arn, principal_id
 from iam.new_policies import parse_new
 from iam.session import MAX_TOKEN_BYTES, Session
 from node.iam_api import responses
@@ -29,8 +29,7 @@ async def caller_identity(call: Call) -> Element:
     principal = call.caller.principal
     identities, user_id = call.identities, principal.account
     if principal.kind is PrincipalKind.USER:
-        user = identities.user_index[principal.name]
-        user_id = responses.id_of(identities, user)
+        user_id = principal_id(identities.account, identities.user_index[principal.name])
     elif principal.kind is PrincipalKind.ROLE and principal.session is not None:
         role = identities.role_index[principal.session.role]
         user_id = _role_id(identities, role, principal.session.name)
@@ -56,10 +55,7 @@ async def assume_role(call: Call) -> Element:
     if call.get("ExternalId"):
         context["sts:ExternalId"] = call["ExternalId"]
     tags, transitive = _session_tags(call)
-    context |= request_tags(tags)
-    context |= resource_tags(() if role is None else role.tags)
-    if transitive:
-        context["sts:TransitiveTagKeys"] = transitive
+    context |= _tag_condition_keys(role, tags, transitive)
     principal, mfa_s = call.caller.principal, await mfa.verify_code(call)
     if mfa_s:
         principal = msgspec.structs.replace(principal, mfa_s=mfa_s)
@@ -88,10 +84,7 @@ async def assume_role_with_web_identity(call: Call) -> Element:
     provider = provider_arn(account, token.provider)
     claims = {**token.conditions, "aws:FederatedProvider": provider}
     context = {**call.context, **claims, "sts:RoleSessionName": _session_name(call)}
-    context |= request_tags(token.tags)
-    context |= resource_tags(() if role is None else role.tags)
-    if token.transitive:
-        context["sts:TransitiveTagKeys"] = token.transitive
+    context |= _tag_condition_keys(role, token.tags, token.transitive)
     if role is None or not all(
         evaluate(
             [load_policy(role.trust, PolicyKind.TRUST)],
@@ -101,15 +94,9 @@ async def assume_role_with_web_identity(call: Call) -> Element:
         for action in _needed("sts:AssumeRoleWithWebIdentity", token.tags)
     ):
         raise Refused("AccessDenied", "Not authorized to perform sts:AssumeRoleWithWebIdentity")
+    claims |= _principal_tags(token.tags)
     return {
-        **_assumed(
-            call,
-            account,
-            role,
-            role.max_session_s,
-            claims | _principal_tags(token.tags),
-            transitive=token.transitive,
-        ),
+        **_assumed(call, account, role, role.max_session_s, claims, transitive=token.transitive),
         "SubjectFromWebIdentityToken": token.subject,
         "Audience": token.audience,
         "Provider": token.provider.name,
@@ -128,6 +115,11 @@ def _role(call: Call) -> tuple[str, Role | None]:
     if role is not None and iam_arn(account, "role", role.name, role.path) != arn:
         role = None
     return account, role
+
+
+def _tag_condition_keys(role: Role | None, tags: Claims, transitive: tuple[str, ...]) -> Claims:
+    keys = {**request_tags(tags), **resource_tags(() if role is None else role.tags)}
+    return {**keys, "sts:TransitiveTagKeys": transitive} if transitive else keys
 
 
 def _needed(action: str, tags: Claims) -> tuple[str, ...]:
@@ -166,7 +158,7 @@ def _session_name(call: Call) -> str:
 
 
 def _role_id(identities: Directory, role: Role, session_name: str) -> str:
-    return f"{responses.id_of(identities, role)}:{session_name}"
+    return f"{principal_id(identities.account, role)}:{session_name}"
 
 
 def _assumed(

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from iam import directory as ops
 from iam import policies
-from iam.model import Directory, Group, Policy, Role, User
+from iam.model import Directory, Policy, Role, User
 from node.iam_api import responses
-from node.iam_api.handlers.inline_policies import find_identity
+from node.iam_api.handlers.boundaries import get_user_or_role
 from node.iam_api.handlers.policies import policy_by_arn
 from node.iam_api.responses import Element
 from node.iam_api.types import Call
@@ -16,9 +16,7 @@ def _tagged(call: Call, directory: Directory) -> User | Role | Policy:
     if "PolicyArn" in call.given:
         policy = policy_by_arn(directory, call["PolicyArn"])
         return policies.get_custom_policy(directory, policy.name)
-    found = find_identity(call, directory)
-    assert not isinstance(found, Group)
-    return found
+    return get_user_or_role(call, directory)
 
 
 async def tag(call: Call) -> None:

@@ -16,13 +16,10 @@ async def create(call: Call) -> Element:
     name = call["UserName"]
 
     def add(directory: Directory) -> Directory:
+        path, tags = call.get("Path", "/"), call.tags
+        boundary = requested_boundary(call, directory)
         return ops.add_user(
-            directory,
-            name,
-            now_s=call.now_s,
-            path=call.get("Path", "/"),
-            tags=call.tags,
-            boundary=requested_boundary(call, directory),
+            directory, name, now_s=call.now_s, path=path, tags=tags, boundary=boundary
         )
 
     made = await call.change(add)
