@@ -2,7 +2,7 @@
 
 A key that no request has would silently decide a condition (a negated operator on it is always true), so unlisted
 keys are rejected when a policy is written. Some listed keys refer to things that Holdfast lacks: VPCs,
-organizations, services acting for a user. As in AWS, requests then do not have them; ``iam.new_policies`` rejects a
+organizations, services acting for a user. As in AWS, requests then do not have them; strict validation rejects a
 Deny that depends on one.
 
 Source: "AWS global condition context keys" in the IAM user guide; "Actions, resources, and condition keys" for

@@ -49,7 +49,7 @@ class Request:
     ``canonical_id`` is its S3 canonical user id, and ``role`` the ARN of the role that it has assumed.
     ``principal_id`` and ``role_id`` are unique ids that do not change with a rename.
     With ``direct``, a policy that names only the principal's account does not match it.
-    ``permission`` replaces the action for policies in MinIO's dialect (``by_permissions``).
+    ``permission`` replaces the action for policies in MinIO's dialect.
     """
 
     action: str

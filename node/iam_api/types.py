@@ -20,7 +20,7 @@ Named = TypeVar("Named", bound=Holder | Policy)
 
 @dataclass(slots=True, kw_only=True)
 class Call:
-    """An authenticated request. `given` contains its validated parameters."""
+    """An authenticated IAM or STS request with its validated parameters."""
 
     caller: Caller
     given: Mapping[str, Any]
@@ -129,7 +129,7 @@ class Action:
 
     `parameters` maps each name to whether it is required; `unsupported` lists AWS's other parameters. `resource` is
     the parameter that names the resource to authorize. `signed` is False if the request authenticates without a
-    signature. `free` is True if the action needs no permission or its handler checks it.
+    signature. Authorization is skipped if the action needs no permission or its handler checks it.
     """
 
     name: str

@@ -19,7 +19,7 @@ from node.runtime.interfaces import Clock, Rng
 
 
 class DirectoryChanges:
-    """Changes the IAM directory, returning once a quorum has applied the change. See `DirectoryReplica.change`."""
+    """Changes the IAM directory, returning once a quorum has applied the change. Raises like `DirectoryReplica`."""
 
     def __init__(self, root_key: str, replica: DirectoryReplica, clock: Clock, rng: Rng) -> None:
         self.root_key = root_key

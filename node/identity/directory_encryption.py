@@ -123,17 +123,17 @@ class DirectoryCipher:
         self._aad = DOCUMENT.encode() + b"\0" + cluster_id
 
     async def prepare(self, data: bytes) -> None:
-        """Derives the root password's KEK if the document needs it. Call this before `open`."""
+        """Derives the root password's KEK if the document needs it. Call this before decrypting."""
         if self._first is None:
             return
-        with contextlib.suppress(CorruptDirectory):  # `open` reports the error
+        with contextlib.suppress(CorruptDirectory):  # decryption reports the error
             if not any(wrap.kek_id in self._all for wrap in _decode(data).wraps):
                 kek = await self._first()
                 self._all[kek_id(kek)] = kek
                 self._first = None
 
     async def prepare_copy(self, data: bytes) -> None:
-        """Like `prepare`, for `open_copy`."""
+        """Derives the root password's KEK if the local copy needs it."""
         with contextlib.suppress(CorruptDirectory):
             await self.prepare(_decode_copy(data).document)
 

@@ -63,7 +63,7 @@ class LoginRedirect:
 class LoginResult:
     """The ID token that the issuer returned for this login. STS verifies its signature.
 
-    `name` is the issuer's name for the user and becomes the session name. `then` is the value passed to `begin`.
+    `name` is the issuer's name for the user and becomes the session name. `then` is the page to open next.
     """
 
     token: str
@@ -98,7 +98,7 @@ class CodeFlow:
     async def begin(
         self, name: str, back: str, then: str, keys: Sequence[bytes], *, deadline: float
     ) -> LoginRedirect:
-        """Starts a login. `back` is the redirect URI, and `then` the page to open afterwards."""
+        """Starts a login. `then` is the page to open afterwards."""
         login = self._login(name)
         discovery = await self._configuration(login.issuer, deadline)
         expires_s = int(self._clock.now() + limits.OPENID_LOGIN_TIMEOUT_S)

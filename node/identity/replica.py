@@ -93,7 +93,7 @@ class DirectoryReplica:
         self._below = below
         self._log = structlog.get_logger("holdfast.identity")
         self.known: DirectorySnapshot | None = None  # the current snapshot, however old
-        self._verified = False  # whether `known` came from a quorum read
+        self._verified = False  # whether the snapshot came from a quorum read
         self._local_copy: tuple[int, DecryptedDirectory] | None = None  # as found at start-up
         self._to_keep: tuple[int, bytes] | None = None  # the copy to write to the local drives
         self._rewrap = False

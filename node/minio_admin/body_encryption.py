@@ -54,7 +54,7 @@ class BodyCipher:
 
 def seal(secret: str, head: bytes, data: bytes) -> bytes:
     """Encrypts `data`. `head` contains the salt, algorithm and nonce."""
-    cipher, first = _begin(secret, head)
+    cipher, first = _derive_cipher(secret, head)
     parts = [data[at : at + _FRAGMENT] for at in range(0, len(data), _FRAGMENT)] or [b""]
     return head + b"".join(
         cipher.encrypt(_nonce(head, number), part, _mark(number, len(parts)) + first)
@@ -63,11 +63,11 @@ def seal(secret: str, head: bytes, data: bytes) -> bytes:
 
 
 def unseal(secret: str, data: bytes) -> bytes:
-    """Decrypts the output of `seal`. Raises DecryptionFailed."""
+    """Returns the plaintext. Raises DecryptionFailed."""
     head, rest, size = data[:_HEAD], data[_HEAD:], _FRAGMENT + _TAG
     if len(head) < _HEAD or head[_SALT] not in (_ARGON_AES, _ARGON_CHACHA, _PBKDF2_AES):
         raise DecryptionFailed
-    cipher, first = _begin(secret, head)
+    cipher, first = _derive_cipher(secret, head)
     parts = [rest[at : at + size] for at in range(0, len(rest), size)] or [b""]
     try:
         return b"".join(
@@ -78,7 +78,7 @@ def unseal(secret: str, data: bytes) -> bytes:
         raise DecryptionFailed from None
 
 
-def _begin(secret: str, head: bytes) -> tuple[Cipher, bytes]:
+def _derive_cipher(secret: str, head: bytes) -> tuple[Cipher, bytes]:
     """Returns the cipher and the tag of fragment 0."""
     salt, algorithm = head[:_SALT], head[_SALT]
     if algorithm == _PBKDF2_AES:

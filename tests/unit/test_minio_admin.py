@@ -28,7 +28,7 @@ READ = allow("s3:GetObject", resource="arn:aws:s3:::docs/*")
 def cache_derived_keys() -> Iterator[None]:
     """Key derivation is slow, and the client and the server derive the same keys."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(body_encryption, "_begin", cache(body_encryption._begin))  # noqa: SLF001
+        patch.setattr(body_encryption, "_derive_cipher", cache(body_encryption._derive_cipher))  # noqa: SLF001
         yield
 
 

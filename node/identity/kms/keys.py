@@ -4,7 +4,7 @@ An object's key is wrapped by a data key, and the data key by the transit key; t
 uses one data key for TRANSIT_KEY_LIFETIME_S and caches those that it has seen, so reads rarely need Vault.
 
 Writes always need it. A cached data key does not show that Vault will decrypt it after a restart: the key may have been
-rotated, withdrawn or deleted since, or the token may lack the permission. So immediately before a commit, `renew` has
+rotated, withdrawn or deleted since, or the token may lack the permission. So immediately before a commit, the node has
 Vault confirm that the data key is under the newest version and can be decrypted. Concurrent writes share one
 confirmation, but only one that began after they asked.
 """
