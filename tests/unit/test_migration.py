@@ -10,10 +10,13 @@ import msgspec
 import pytest
 
 from node import limits
-from node.errors import Unavailable
+from node.errors import PreconditionFailed, Unavailable
 from node.migration.job import Task, queue_task, unverified_reason
 from node.migration.source_versions import SourceVersion, with_sort_keys
+from node.model.listings import CompletedPart
+from node.model.objects import Conditions, NewObject
 from node.runtime.http_client import HttpResponse
+from node.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import content, simulate_with
 from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster, copied
 
@@ -357,3 +360,33 @@ def test_versions_with_equal_timestamps_get_a_stable_order() -> None:
     assert found == with_sort_keys(listed) and found[1].sort_key.endswith(
         "00000001000040008000000000000000"
     )
+
+
+def test_conditions_and_copies_see_objects_that_are_only_at_the_source() -> None:
+    absent = Conditions(if_none_match=("*",))
+
+    async def requests(store: Any, deadline: float) -> None:
+        with pytest.raises(PreconditionFailed):
+            await store.put(
+                HERE, "a", BytesBody(b""), NewObject(), conditions=absent, deadline=deadline
+            )
+        with pytest.raises(PreconditionFailed):
+            await store.copy(HERE, "b", HERE, "c", conditions=absent, deadline=deadline)
+        upload = await store.create_upload(HERE, "d", NewObject(), deadline=deadline)
+        name = (HERE, "d", upload.upload_id)
+        part = await store.copy_part(HERE, "e", None, *name, 1, deadline=deadline)
+        parts = (CompletedPart(number=1, etag=part.etag, checksums={}),)
+        with pytest.raises(PreconditionFailed):
+            await store.complete_upload(
+                *name, parts, checksums={}, conditions=absent, deadline=deadline
+            )
+
+    async def scenario(world: MigratingCluster) -> None:
+        await world.source()
+        for key in "abcde":
+            await world.write(key, key.encode(), to=SOURCE)
+        await world.begin()
+        await world.client(requests)
+        assert [await world.read(key) for key in "acd"] == [b"a", b"c", b"d"]
+
+    run(scenario)
