@@ -1,4 +1,4 @@
-"""Drives a test cluster: starts verifying clients and waits until the cluster is healthy."""
+"""Controls a test cluster: starts the clients that verify its data, and waits until it is healthy."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ BUCKET = "ledger"
 
 
 class Cluster:
-    """A cluster environment together with its observer and its verifying clients."""
+    """A cluster under test, with its health checks and the client programs that write and verify data."""
 
     def __init__(self, world: ClusterEnvironment, tmp: Path) -> None:
         self.world, self.observer, self.tmp = world, Observer(world), tmp

@@ -20,9 +20,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
-from chaos.http_client import Connection, Credentials, S3Client
+from chaos.http_client import Credentials, S3Client
 from chaos.lab import Lab, LabError, missing_requirement, wait_until
-from chaos.lab.system import start_time
+from chaos.lab.system import signal_pids, start_time
 from chaos.proxy import Proxy
 
 ROOT = Path(__file__).resolve().parents[1]  # contains the `chaos` and `node` packages
@@ -43,69 +43,48 @@ SETTINGS = {
 
 
 class ClusterEnvironment(Protocol):
-    """A cluster whose nodes, numbered from 1, can be powered off and on."""
+    """A cluster whose nodes and drives, both numbered from 1, can be powered off and on."""
 
     description: str
-
-    @property
-    def nodes(self) -> Sequence[int]:
-        """Returns the node numbers."""
-        ...
-
-    @property
-    def credentials(self) -> Credentials:
-        """Returns the root credentials."""
-        ...
-
-    def network(self) -> contextlib.AbstractContextManager[Any]:
-        """Returns the context in which a client must create its sockets."""
-        ...
+    nodes: Sequence[int] = NODES
+    credentials: Credentials = ROOT_USER
 
     def up(self) -> None: ...
-
     def down(self) -> None: ...
-
-    def s3(self, node: int) -> tuple[str, int]:
-        """Returns the node's S3 address as clients see it."""
-        ...
-
+    def s3(self, node: int) -> tuple[str, int]: ...
     def console(self, node: int) -> tuple[str, int]: ...
-
-    def peer(self, node: int) -> str:
-        """Returns the node's name in HOLDFAST_VOLUMES and in metrics."""
-        ...
-
+    def drive(self, node: int, drive: int) -> Path: ...
+    def log_path(self, node: int) -> Path: ...
     def powered(self, node: int) -> bool: ...
+    def poweron(self, node: int) -> None: ...
 
     def poweroff(self, *nodes: int) -> float:
         """Cuts the power of all `nodes` together and returns the monotonic time of the cut."""
-        ...
 
-    def poweron(self, node: int) -> None: ...
-
-    def client(self, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
-        """Starts a program on the clients' network."""
-        ...
-
-    def running(self, node: int) -> bool:
-        """Returns whether the node's server has a process."""
-        ...
-
-    def log_path(self, node: int) -> Path: ...
+    def peer(self, node: int) -> str:
+        """Returns the node's name in HOLDFAST_VOLUMES and in metrics."""
 
     def pids(self, node: int) -> list[int]:
         """Returns all processes of the node, including its drive processes."""
-        ...
 
-    def drive(self, node: int, drive: int) -> Path:
-        """Returns the path of a drive. Drives are numbered from 1."""
-        ...
+    def running(self, node: int) -> bool:
+        return bool(self.pids(node))
+
+    def signal(self, node: int, number: int) -> None:
+        signal_pids(self.pids(node), number)
+
+    def network(self) -> contextlib.AbstractContextManager[None]:
+        """Returns the context in which a client must create its sockets."""
+        return contextlib.nullcontext()
+
+    def client(self, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
+        """Starts a program on the clients' network."""
+        return subprocess.Popen(argv, **kwargs)
 
 
-class LabEnvironment:
+class LabEnvironment(ClusterEnvironment):
     """A cluster in the laboratory, with network namespaces and ext4 drives that lose their page cache at power-off."""
 
-    nodes, credentials = NODES, ROOT_USER
     description = "laboratory: a power-off sends no FIN or RST and loses the page cache and uncommitted journal"
 
     def __init__(
@@ -115,7 +94,7 @@ class LabEnvironment:
         sites: dict[int, str] | None = None,
     ) -> None:
         """`sites` maps each node to its site name, for a cluster with several sites."""
-        self.lab = Lab(SERVE, drive_mb=DRIVE_MB, name=name, cwd=str(ROOT), autostart=True)
+        self.lab = Lab(SERVE, drive_mb=DRIVE_MB, name=name, cwd=str(ROOT))
         path = self.lab.drives.path
         at = {node: f"{site}=" for node, site in (sites or {}).items()}
         volumes = [f"{at.get(n, '')}node{n}:{PEER_PORT}{path(n, d)}" for n in NODES for d in DRIVES]
@@ -159,9 +138,6 @@ class LabEnvironment:
     def client(self, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
         return self.lab.popen("client", argv, **kwargs)
 
-    def running(self, node: int) -> bool:
-        return bool(self.lab.pids(node))
-
     def pids(self, node: int) -> list[int]:
         return self.lab.pids(node)
 
@@ -173,7 +149,6 @@ class LabEnvironment:
 
 
 def process_tree(pid: int) -> list[int]:
-    """Returns a process and all its descendants."""
     parents: dict[int, list[int]] = {}
     for entry in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError):
@@ -197,7 +172,6 @@ def find_drive_process(pids: list[int], drive: Path) -> int:
 
 
 def find_worker_processes(pids: list[int]) -> list[int]:
-    """Returns the worker processes among `pids`."""
     found = []
     for pid in pids:
         with contextlib.suppress(OSError):
@@ -237,13 +211,12 @@ def free_port() -> int:
     raise LabError("no free ports on loopback")
 
 
-class LoopbackEnvironment:
+class LoopbackEnvironment(ClusterEnvironment):
     """A cluster on plain directories with a fault proxy in front of every port. It does not need root.
 
     HOLDFAST_VOLUMES names each node by the proxy of its peer port, so traffic between nodes also uses the proxy.
     """
 
-    nodes, credentials = NODES, ROOT_USER
     description = "loopback proxy: a power-off sends no FIN or RST, but keeps the page cache and reboots no host"
 
     def __init__(
@@ -268,17 +241,11 @@ class LoopbackEnvironment:
     def drive(self, node: int, drive: int) -> Path:
         return self.dir / f"node{node}" / f"disk{drive}"
 
-    def network(self) -> contextlib.AbstractContextManager[None]:
-        return contextlib.nullcontext()
-
-    def _address(self, node: int, port: int) -> tuple[str, int]:
-        return "127.0.0.1", self.front[node][port]
-
     def s3(self, node: int) -> tuple[str, int]:
-        return self._address(node, S3_PORT)
+        return "127.0.0.1", self.front[node][S3_PORT]
 
     def console(self, node: int) -> tuple[str, int]:
-        return self._address(node, CONSOLE_PORT)
+        return "127.0.0.1", self.front[node][CONSOLE_PORT]
 
     def peer(self, node: int) -> str:
         return f"127.0.0.1:{self.front[node][PEER_PORT]}"
@@ -334,11 +301,6 @@ class LoopbackEnvironment:
     def pids(self, node: int) -> list[int]:
         return process_tree(self.processes[node].pid) if node in self.processes else []
 
-    def signal(self, node: int, number: signal.Signals) -> None:
-        for pid in self.pids(node):
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, number)
-
     def poweroff(self, *nodes: int) -> float:
         if off := [node for node in nodes if node not in self.processes]:
             raise LabError(f"nodes {off} are powered off")
@@ -352,11 +314,10 @@ class LoopbackEnvironment:
         return cut
 
     def kill(self, node: int) -> None:
+        """Kills a node and waits until all its processes have exited."""
         process = self.processes.pop(node)
         pids = process_tree(process.pid)
-        for pid in pids:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
+        signal_pids(pids, signal.SIGKILL)
         process.wait()
         wait_until(lambda: not any(start_time(p) for p in pids), 10, f"node {node} to exit")
 
@@ -374,22 +335,14 @@ class LoopbackEnvironment:
 
 def choose_environment(name: str = LAB_NAME) -> tuple[ClusterEnvironment, str]:
     """Returns the laboratory if it can run, otherwise loopback, with a description. TEST_WORLD forces either."""
-    reason = (
-        "TEST_WORLD=loopback"
-        if os.environ.get("TEST_WORLD") == "loopback"
-        else missing_requirement()
-    )
+    forced = os.environ.get("TEST_WORLD")
+    reason = "TEST_WORLD=loopback" if forced == "loopback" else missing_requirement()
     if reason is None:
         return LabEnvironment(name), LabEnvironment.description
-    if os.environ.get("TEST_WORLD") == "lab":
+    if forced == "lab":
         raise LabError(f"TEST_WORLD=lab, but {reason}")
     return LoopbackEnvironment(), f"{LoopbackEnvironment.description} ({reason})"
 
 
-def connect(world: ClusterEnvironment, address: tuple[str, int], timeout_s: float) -> Connection:
-    return Connection(*address, timeout_s=timeout_s, network=world.network)
-
-
 def root_s3_client(world: ClusterEnvironment, node: int, timeout_s: float = 15.0) -> S3Client:
-    """Returns an S3 client for one node with the root credentials."""
     return S3Client(world.s3(node), world.credentials, timeout_s=timeout_s, network=world.network)

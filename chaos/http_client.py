@@ -194,7 +194,6 @@ class Credentials:
 
     @staticmethod
     def from_environment() -> Credentials:
-        """Reads AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."""
         return Credentials(
             access_key=os.environ["AWS_ACCESS_KEY_ID"],
             secret_key=os.environ["AWS_SECRET_ACCESS_KEY"],

@@ -10,10 +10,10 @@ import signal
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from chaos.environments import (
     ClusterEnvironment,
@@ -27,78 +27,37 @@ from chaos.lab import LabError
 from chaos.running_clusters import ComposeCluster, RunningDevCluster
 
 MIB = 1 << 20
-EXIT_TIMEOUT_S = 15.0
-Action = Callable[[Any, Fault], object]
+E = TypeVar("E")
+Action = Callable[[E, Fault], object]
+Actions = Mapping[FaultKind, tuple[Action[E], Action[E]]]  # how to inject and to revert each fault
 
 
-def _each(act: Callable[[Any, int], object]) -> Action:
-    """Returns an action that calls `act` for each node of the fault."""
-
-    def run(world: Any, fault: Fault) -> None:
-        for node in fault.nodes:
-            act(world, node)
-
-    return run
+def _each(act: Callable[[E, int], object]) -> Action[E]:
+    return lambda world, fault: [act(world, node) for node in fault.nodes]
 
 
-def _each_drive(act: Callable[[Any, int, int, Fault], object]) -> Action:
-    def run(world: Any, fault: Fault) -> None:
-        for node in fault.nodes:
-            for drive in fault.drives:
-                act(world, node, drive, fault)
-
-    return run
+def _each_drive(act: Callable[[E, int, int, Fault], object]) -> Action[E]:
+    return lambda world, f: [act(world, node, drive, f) for node in f.nodes for drive in f.drives]
 
 
-def _signal_drive(number: signal.Signals) -> Action:
-    def send(world: Any, node: int, drive: int, _fault: Fault) -> None:
-        # The node may have killed the unresponsive process.
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(find_drive_process(world.pids(node), world.drive(node, drive)), number)
-
-    return _each_drive(send)
+def _signal_drive(world: ClusterEnvironment, node: int, drive: int, number: int) -> None:
+    with contextlib.suppress(ProcessLookupError):  # the node may have killed an unresponsive one
+        os.kill(find_drive_process(world.pids(node), world.drive(node, drive)), number)
 
 
 def _end_readonly(world: LabEnvironment, node: int, drive: int, _fault: Fault) -> None:
     """Kills the drive process so that it releases the aborted file system, then remounts. The node restarts it."""
-    with contextlib.suppress(ProcessLookupError):
-        os.kill(find_drive_process(world.pids(node), world.drive(node, drive)), signal.SIGKILL)
+    _signal_drive(world, node, drive, signal.SIGKILL)
     world.lab.drives.ok(node, drive)
 
 
-def _kill_and_wait(world: Any, node: int) -> None:
-    """Kills a node and waits until all its processes have exited. Data in the page cache is kept."""
-    kill = world.lab.kill if isinstance(world, LabEnvironment) else world.kill
-    processes = [Path(f"/proc/{pid}/cwd") for pid in world.pids(node)]
-    kill(node)
-    end = time.monotonic() + EXIT_TIMEOUT_S
-    while any(process.is_symlink() and _is_running(process) for process in processes):
-        if time.monotonic() > end:
-            raise LabError(f"the processes of node {node} did not exit")
-        time.sleep(0.05)
-
-
-def _is_running(cwd: Path) -> bool:
-    """Returns whether a process is running. A zombie has no working directory."""
-    try:
-        cwd.readlink()
-    except OSError:
-        return False
-    return True
-
-
-def _kill_worker(world: Any, node: int) -> None:
+def _kill_worker(world: ClusterEnvironment, node: int) -> None:
     """Kills a random worker of the node, which then starts a replacement."""
     there = find_worker_processes(world.pids(node))
     if not there:
         raise LabError(f"node {node} has no workers: start it with HOLDFAST_WORKERS=2 or more")
     with contextlib.suppress(ProcessLookupError):
         os.kill(random.choice(there), signal.SIGKILL)
-
-
-def _start_node(world: Any, node: int) -> None:
-    start = world.lab.start if isinstance(world, LabEnvironment) else world.poweron
-    start(node)
 
 
 def _snapshot_path(drive: Path) -> Path:
@@ -117,22 +76,27 @@ def _copy(source: Path, target: Path) -> None:
     shutil.copytree(source, target, dirs_exist_ok=True, ignore=shutil.ignore_patterns("lost+found"))
 
 
-def _take_snapshot(world: Any, fault: Fault) -> None:
-    for node in fault.nodes:
-        _kill_and_wait(world, node)
-        for drive in fault.drives:
-            _copy(world.drive(node, drive), _snapshot_path(world.drive(node, drive)))
-        _start_node(world, node)
+@contextlib.contextmanager
+def _killed(world: LabEnvironment | LoopbackEnvironment, node: int) -> Iterator[None]:
+    """Kills a node, waits for its processes to exit, and restarts it afterwards. The page cache is kept."""
+    (world.lab.kill if isinstance(world, LabEnvironment) else world.kill)(node)
+    yield
+    (world.lab.start if isinstance(world, LabEnvironment) else world.poweron)(node)
 
 
-def _restore_snapshot(world: Any, fault: Fault) -> None:
+def _take_snapshot(world: LabEnvironment | LoopbackEnvironment, fault: Fault) -> None:
     for node in fault.nodes:
-        _kill_and_wait(world, node)
-        for drive in fault.drives:
-            aside = _snapshot_path(world.drive(node, drive))
-            _copy(aside, world.drive(node, drive))
-            shutil.rmtree(aside)
-        _start_node(world, node)
+        with _killed(world, node):
+            for path in (world.drive(node, drive) for drive in fault.drives):
+                _copy(path, _snapshot_path(path))
+
+
+def _restore_snapshot(world: LabEnvironment | LoopbackEnvironment, fault: Fault) -> None:
+    for node in fault.nodes:
+        with _killed(world, node):
+            for path in (world.drive(node, drive) for drive in fault.drives):
+                _copy(_snapshot_path(path), path)
+                shutil.rmtree(_snapshot_path(path))
 
 
 def _mute(world: LabEnvironment, node: int) -> None:
@@ -140,79 +104,78 @@ def _mute(world: LabEnvironment, node: int) -> None:
     world.lab.fabric.partition(f"{node}>{others}")
 
 
-# (inject, revert) in both environments that start their own cluster.
-_COMMON: Mapping[FaultKind, tuple[Action, Action]] = {
-    FaultKind.POWER_OFF: (
-        lambda w, f: w.poweroff(*f.nodes),
-        _each(lambda w, n: w.poweron(n)),
+_DEV: Actions[ClusterEnvironment] = {
+    FaultKind.KILL: (lambda w, f: w.poweroff(*f.nodes), _each(lambda w, n: w.poweron(n))),
+    FaultKind.FREEZE: (
+        _each(lambda w, n: w.signal(n, signal.SIGSTOP)),
+        _each(lambda w, n: w.signal(n, signal.SIGCONT)),
     ),
-    FaultKind.DRIVE_STOP: (_signal_drive(signal.SIGSTOP), _signal_drive(signal.SIGCONT)),
+    FaultKind.DRIVE_STOP: (
+        _each_drive(lambda w, n, d, _: _signal_drive(w, n, d, signal.SIGSTOP)),
+        _each_drive(lambda w, n, d, _: _signal_drive(w, n, d, signal.SIGCONT)),
+    ),
+}
+_COMPOSE: Actions[ComposeCluster] = {
+    FaultKind.KILL: _DEV[FaultKind.KILL],
+    FaultKind.FREEZE: (_each(lambda w, n: w.pause(n)), _each(lambda w, n: w.unpause(n))),
+}
+# For both environments that start their own cluster.
+_COMMON: Actions[LabEnvironment | LoopbackEnvironment] = {
+    **_DEV,
+    FaultKind.POWER_OFF: _DEV[FaultKind.KILL],
     FaultKind.DRIVE_OLDER: (_take_snapshot, _restore_snapshot),
     FaultKind.KILL_WORKER: (_each(_kill_worker), lambda _w, _f: None),
 }
-_DRIVE_OK = _each_drive(lambda w, n, d, _: w.lab.drives.ok(n, d))
-_STOPPED = (
-    _each(lambda w, n: w.signal(n, signal.SIGSTOP)),
-    _each(lambda w, n: w.signal(n, signal.SIGCONT)),
-)
-_KILLED = (lambda w, f: w.poweroff(*f.nodes), _each(lambda w, n: w.poweron(n)))
-ACTIONS: Mapping[type[Any], Mapping[FaultKind, tuple[Action, Action]]] = {
-    LoopbackEnvironment: {
-        **_COMMON,
-        FaultKind.KILL: (_each(lambda w, n: w.kill(n)), _each(lambda w, n: w.poweron(n))),
-        FaultKind.FREEZE: _STOPPED,
-    },
-    RunningDevCluster: {
-        FaultKind.KILL: _KILLED,
-        FaultKind.FREEZE: _STOPPED,
-        FaultKind.DRIVE_STOP: _COMMON[FaultKind.DRIVE_STOP],
-    },
-    ComposeCluster: {
-        FaultKind.KILL: _KILLED,
-        FaultKind.FREEZE: (_each(lambda w, n: w.pause(n)), _each(lambda w, n: w.unpause(n))),
-    },
-    LabEnvironment: {
-        **_COMMON,
-        FaultKind.KILL: (_each(lambda w, n: w.lab.kill(n)), _each(lambda w, n: w.lab.start(n))),
-        FaultKind.FREEZE: (_each(lambda w, n: w.lab.hang(n)), _each(lambda w, n: w.lab.resume(n))),
-        FaultKind.FREEZE_HOST: (
-            _each(lambda w, n: w.lab.hang(n, host=True)),
-            _each(lambda w, n: w.lab.resume(n)),
-        ),
-        FaultKind.UNPLUG: (
-            _each(lambda w, n: w.lab.fabric.unplug(n)),
-            _each(lambda w, n: w.lab.fabric.plug(n)),
-        ),
-        FaultKind.MUTE: (_each(_mute), lambda w, _: w.lab.fabric.heal()),
-        FaultKind.SLOW_LINK: (
-            lambda w, f: [
-                w.lab.fabric.slow(n, delay=f.delay_ms, loss=f.loss_percent) for n in f.nodes
-            ],
-            _each(lambda w, n: w.lab.fabric.unslow(n)),
-        ),
-        FaultKind.DRIVE_HANG: (_each_drive(lambda w, n, d, _: w.lab.drives.hang(n, d)), _DRIVE_OK),
-        FaultKind.DRIVE_FAIL: (_each_drive(lambda w, n, d, _: w.lab.drives.fail(n, d)), _DRIVE_OK),
-        FaultKind.DRIVE_SLOW: (
-            _each_drive(lambda w, n, d, f: w.lab.drives.slow(n, d, ms=f.delay_ms)),
-            _DRIVE_OK,
-        ),
-        FaultKind.DRIVE_FULL: (
-            _each_drive(lambda w, n, d, _: w.lab.drives.full(n, d, leave=4 * MIB)),
-            _each_drive(lambda w, n, d, _: w.lab.drives.free(n, d)),
-        ),
-        FaultKind.DRIVE_READONLY: (
-            _each_drive(lambda w, n, d, _: w.lab.drives.readonly(n, d)),
-            _each_drive(_end_readonly),
-        ),
-        FaultKind.DRIVE_REPLACE: (
-            _each_drive(lambda w, n, d, _: w.lab.drives.replace(n, d)),
-            lambda _w, _f: None,
-        ),
-    },
+_LOOPBACK: Actions[LoopbackEnvironment] = {
+    **_COMMON,
+    FaultKind.KILL: (_each(lambda w, n: w.kill(n)), _each(lambda w, n: w.poweron(n))),
+}
+_DRIVE_OK: Action[LabEnvironment] = _each_drive(lambda w, n, d, _: w.lab.drives.ok(n, d))
+_LAB: Actions[LabEnvironment] = {
+    **_COMMON,
+    FaultKind.KILL: (_each(lambda w, n: w.lab.kill(n)), _each(lambda w, n: w.lab.start(n))),
+    FaultKind.FREEZE: (_each(lambda w, n: w.lab.hang(n)), _each(lambda w, n: w.lab.resume(n))),
+    FaultKind.FREEZE_HOST: (
+        _each(lambda w, n: w.lab.hang(n, host=True)),
+        _each(lambda w, n: w.lab.resume(n)),
+    ),
+    FaultKind.UNPLUG: (
+        _each(lambda w, n: w.lab.fabric.unplug(n)),
+        _each(lambda w, n: w.lab.fabric.plug(n)),
+    ),
+    FaultKind.MUTE: (_each(_mute), lambda w, _: w.lab.fabric.heal()),
+    FaultKind.SLOW_LINK: (
+        lambda w, f: [w.lab.fabric.slow(n, delay=f.delay_ms, loss=f.loss_percent) for n in f.nodes],
+        _each(lambda w, n: w.lab.fabric.unslow(n)),
+    ),
+    FaultKind.DRIVE_HANG: (_each_drive(lambda w, n, d, _: w.lab.drives.hang(n, d)), _DRIVE_OK),
+    FaultKind.DRIVE_FAIL: (_each_drive(lambda w, n, d, _: w.lab.drives.fail(n, d)), _DRIVE_OK),
+    FaultKind.DRIVE_SLOW: (
+        _each_drive(lambda w, n, d, f: w.lab.drives.slow(n, d, ms=f.delay_ms)),
+        _DRIVE_OK,
+    ),
+    FaultKind.DRIVE_FULL: (
+        _each_drive(lambda w, n, d, _: w.lab.drives.full(n, d, leave=4 * MIB)),
+        _each_drive(lambda w, n, d, _: w.lab.drives.free(n, d)),
+    ),
+    FaultKind.DRIVE_READONLY: (
+        _each_drive(lambda w, n, d, _: w.lab.drives.readonly(n, d)),
+        _each_drive(_end_readonly),
+    ),
+    FaultKind.DRIVE_REPLACE: (
+        _each_drive(lambda w, n, d, _: w.lab.drives.replace(n, d)),
+        lambda _w, _f: None,
+    ),
+}
+ACTIONS: Mapping[type[ClusterEnvironment], Actions[Any]] = {
+    RunningDevCluster: _DEV,
+    ComposeCluster: _COMPOSE,
+    LoopbackEnvironment: _LOOPBACK,
+    LabEnvironment: _LAB,
 }
 
 
-def unsupported_faults(world: type[Any], faults: Sequence[Fault]) -> list[FaultKind]:
+def unsupported_faults(world: type[ClusterEnvironment], faults: Sequence[Fault]) -> list[FaultKind]:
     """Returns the fault types among `faults` that this environment does not support."""
     return sorted({fault.kind for fault in faults} - ACTIONS[world].keys())
 

@@ -25,9 +25,10 @@ import sys
 import threading
 import time
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from chaos.http_client import Credentials, Response, S3Client, TransportError, parse_endpoint
 
@@ -63,8 +64,7 @@ class KeyState:
         """Records a read of `version` and returns whether it was allowed. Narrows what later reads may return."""
         if version not in self.possible:
             return False
-        self.unknown.discard(version)
-        self.possible = {version} | self.unknown
+        self.acked(version)
         return True
 
     def check_read(self, status: int, body: bytes) -> str | None:
@@ -85,8 +85,7 @@ class KeyState:
         return None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Operation:
+class Operation(NamedTuple):
     start: float
     end: float
     kind: str
@@ -134,9 +133,7 @@ class Worker(threading.Thread):
     def _call(
         self, kind: str, method: str, slot: KeyState, body: bytes, ok: set[int]
     ) -> tuple[Response | None, int]:
-        """Performs one operation, with failover. Returns its response (None if it failed) and the number of
-        attempts.
-        """
+        """Performs one operation, with failover. Returns its response (None if it failed) and the attempt count."""
         start, failure, tries = time.monotonic(), "", 0
         while tries < len(self.clients):
             tries += 1
@@ -145,15 +142,13 @@ class Worker(threading.Thread):
                     method, f"/{self.args.bucket}/{slot.key}", body=body
                 )
                 if response.status in ok:
-                    self.done.append(
-                        Operation(start=start, end=time.monotonic(), kind=kind, failure=None)
-                    )
+                    self.done.append(Operation(start, time.monotonic(), kind, None))
                     return response, tries
                 failure = f"{response.status} {response.body[:200].decode(errors='replace')}"
             except TransportError as error:
                 failure = str(error)
             self.clients.append(self.clients.pop(0))  # later requests also use the next endpoint
-        self.done.append(Operation(start=start, end=time.monotonic(), kind=kind, failure=failure))
+        self.done.append(Operation(start, time.monotonic(), kind, failure))
         return None, tries
 
     def write(self, slot: KeyState, delete: bool = False) -> None:
@@ -230,6 +225,11 @@ def summary(done: list[Operation], begin: float, end: float) -> dict[str, Any]:
     }
 
 
+def _save_journal(path: str, slots: list[KeyState]) -> None:
+    rows = [[s.key, s.size, s.last, sorted(s.possible), sorted(s.unknown)] for s in slots]
+    Path(path).write_text(json.dumps(rows))
+
+
 def write(args: argparse.Namespace) -> dict[str, Any]:
     stop = threading.Event()
 
@@ -256,8 +256,7 @@ def write(args: argparse.Namespace) -> dict[str, Any]:
         worker.join(args.timeout + 5)
     end = time.monotonic()
     slots = [slot for worker in workers for slot in worker.slots if slot.last]
-    rows = [[s.key, s.size, s.last, sorted(s.possible), sorted(s.unknown)] for s in slots]
-    Path(args.journal).write_text(json.dumps(rows))
+    _save_journal(args.journal, slots)
     done = sorted((op for w in workers for op in w.done), key=lambda op: op.end)
     return {
         **summary(done, begin, end),
@@ -270,45 +269,31 @@ def verify(args: argparse.Namespace) -> dict[str, Any]:
     """Reads every key back, spread over the endpoints, and reports incorrect and failed reads."""
     rows = json.loads(Path(args.journal).read_text())
     endpoints = [parse_endpoint(text) for text in args.endpoints.split(",")]
+    slots = [
+        KeyState(key=key, size=size, last=last, possible=set(possible), unknown=set(unknown))
+        for key, size, last, possible, unknown in rows
+    ]
     wrong: list[str] = []
     failed: list[str] = []
-    narrowed: list[KeyState] = []
-    mutex = threading.Lock()
 
-    def work(share: list[tuple[int, list[Any]]], address: tuple[str, int]) -> None:
+    def read_share(number: int) -> None:
+        address = endpoints[number % len(endpoints)]
         with S3Client(address, Credentials.from_environment(), timeout_s=args.timeout) as s3:
-            for _, (key, size, last, possible, unknown) in share:
-                slot = KeyState(
-                    key=key, size=size, last=last, possible=set(possible), unknown=set(unknown)
-                )
-                complaint = failure = None
+            for slot in slots[number :: args.conns]:
                 try:
-                    response = s3.call("GET", f"/{args.bucket}/{key}")
-                    if response.status in (200, 404):
-                        complaint = slot.check_read(response.status, response.body)
-                    else:
-                        failure = (
-                            f"{response.status} {response.body[:200].decode(errors='replace')}"
-                        )
+                    response = s3.call("GET", f"/{args.bucket}/{slot.key}")
                 except TransportError as error:
-                    failure = str(error)
-                with mutex:
-                    narrowed.append(slot)
-                    wrong.extend([f"{key}: {complaint}"] if complaint else [])
-                    failed.extend([f"{key} through {address[0]}: {failure}"] if failure else [])
+                    failed.append(f"{slot.key} through {address[0]}: {error}")
+                    continue
+                if response.status not in (200, 404):
+                    failure = f"{response.status} {response.body[:200].decode(errors='replace')}"
+                    failed.append(f"{slot.key} through {address[0]}: {failure}")
+                elif complaint := slot.check_read(response.status, response.body):
+                    wrong.append(f"{slot.key}: {complaint}")
 
-    numbered = list(enumerate(rows))
-    threads = []
-    for n in range(args.conns):
-        share = numbered[n :: args.conns]
-        address = endpoints[n % len(endpoints)]
-        threads.append(threading.Thread(target=work, args=(share, address), daemon=True))
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    rows = [[s.key, s.size, s.last, sorted(s.possible), sorted(s.unknown)] for s in narrowed]
-    Path(args.journal).write_text(json.dumps(rows))
+    with ThreadPoolExecutor(args.conns) as pool:
+        list(pool.map(read_share, range(args.conns)))
+    _save_journal(args.journal, slots)
     return {
         "keys": len(rows),
         "wrong": wrong,

@@ -6,12 +6,12 @@ import json
 import re
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar
+from contextlib import closing
+from typing import Any
 
-from chaos.environments import ClusterEnvironment, connect
-from chaos.http_client import Response, TransportError, UnexpectedResponse
+from chaos.environments import ClusterEnvironment
+from chaos.http_client import Connection, Response, TransportError, UnexpectedResponse
 
-T = TypeVar("T")
 OPEN, CLOSED = 2, 0
 _SAMPLE = re.compile(r"^(\w+)(?:\{(.*)\})? ([-+.\deE]+|NaN|[+-]Inf)$")
 _LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
@@ -38,12 +38,12 @@ class Observer:
         self.world = world
         self.cookies: dict[int, str] = {}
 
+    def _connect(self, address: tuple[str, int], timeout_s: float) -> closing[Connection]:
+        return closing(Connection(*address, timeout_s=timeout_s, network=self.world.network))
+
     def s3_get(self, node: int, target: str, timeout_s: float = 5.0) -> Response:
-        connection = connect(self.world, self.world.s3(node), timeout_s)
-        try:
+        with self._connect(self.world.s3(node), timeout_s) as connection:
             return connection.request("GET", target)
-        finally:
-            connection.close()
 
     def healthy(self, node: int, what: str = "ready/write") -> bool:
         try:
@@ -88,15 +88,12 @@ class Observer:
         timeout_s: float = 5.0,
         cookie: str | None = None,
     ) -> Response:
-        connection = connect(self.world, self.world.console(node), timeout_s)
         headers = {"Cookie": cookie} if cookie else {}
         data = b""
         if body is not None:
             headers["Content-Type"], data = "application/json", json.dumps(body).encode()
-        try:
+        with self._connect(self.world.console(node), timeout_s) as connection:
             return connection.request(method, target, headers, data)
-        finally:
-            connection.close()
 
     def login(self, node: int, timeout_s: float = 5.0) -> str:
         """Logs in with the root credentials and returns the session cookie."""
@@ -126,7 +123,7 @@ class Observer:
 
 
 def wait_for(
-    what: str, test: Callable[[], T], limit_s: float, step_s: float = 0.1, since: float = 0.0
+    what: str, test: Callable[[], object], limit_s: float, step_s: float = 0.1, since: float = 0.0
 ) -> float:
     """Waits until `test` is true and returns the seconds from `since` (default: now). Raises TimeoutError."""
     since = since or time.monotonic()

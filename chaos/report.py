@@ -69,7 +69,6 @@ OVERVIEW = {
 
 
 def overview_table(results: Sequence[Result]) -> list[str]:
-    """Returns a Markdown table with one row for each scenario."""
     heads = ["scenario", *OVERVIEW.values(), "result"]
     lines = [f"| {' | '.join(heads)} |", f"| {' | '.join(['---'] * len(heads))} |"]
     for result in results:

@@ -27,9 +27,7 @@ Printer = Callable[[str], None]
 
 @dataclass(slots=True, kw_only=True)
 class Result:
-    """The outcome of a scenario. `seconds` has a row (ok, failed, p99_ms, margin) per second; `events` (second,
-    text).
-    """
+    """The outcome of a scenario. `seconds` has a row of statistics per second; `events` holds (second, text)."""
 
     name: str
     scenario: Scenario
@@ -65,7 +63,8 @@ class ScenarioRunner:
                 raise LabError(f"cannot create bucket {BUCKET}")
         self.echo(HEADER)
         self.monitor.start()
-        upload = self._upload(self.scenario.upload) if self.scenario.upload else None
+        upload = self.scenario.upload
+        uploader = self._upload(upload, "put", upload.node) if upload else None
         self.began = time.monotonic()
         self.injector.start()
         self.back.start()
@@ -74,8 +73,8 @@ class ScenarioRunner:
                 self._load(self.scenario.load)
             else:
                 self._idle()
-            if upload:
-                self._finish_upload(upload)
+            if upload and uploader:
+                self._finish_upload(upload, uploader)
         finally:
             try:
                 self.injector.finish()
@@ -140,14 +139,12 @@ class ScenarioRunner:
             last = self.monitor.margins[-1:]
             self.result.seconds.append(row | {"margin": last[0].reads if last else None})
 
-    def _upload(self, upload: Upload) -> subprocess.Popen[str]:
-        argv = ["--endpoint", self.cluster.endpoints([upload.node])]
+    def _upload(self, upload: Upload, command: str, node: int) -> subprocess.Popen[str]:
+        argv = ["--endpoint", self.cluster.endpoints([node])]
         argv += ["--size-mb", str(upload.size_mb), "--key", self.journal]
-        return self.cluster.program("upload", "put", *argv)
+        return self.cluster.program("upload", command, *argv)
 
-    def _finish_upload(self, process: subprocess.Popen[str]) -> None:
-        upload = self.scenario.upload
-        assert upload is not None
+    def _finish_upload(self, upload: Upload, process: subprocess.Popen[str]) -> None:
         sent = wait_for_client_result(process, 900)
         if sent["failure"]:
             self.result.problems.append(f"the upload failed: {sent['failure']}")
@@ -155,9 +152,7 @@ class ScenarioRunner:
         self.result.figures["upload_s"] = sent["took_s"]
         self.result.figures["upload_gap_s"] = sent["longest_gap_s"]
         reader = next((n for n in self.scenario.survivors if n != upload.node), upload.node)
-        argv = ["--endpoint", self.cluster.endpoints([reader])]
-        argv += ["--size-mb", str(upload.size_mb), "--key", self.journal]
-        back = wait_for_client_result(self.cluster.program("upload", "verify", *argv), 900)
+        back = wait_for_client_result(self._upload(upload, "verify", reader), 900)
         if back["failure"] or back["wrong_mib"]:
             self.result.problems.append(f"the uploaded object failed verification: {back}")
 
@@ -191,10 +186,7 @@ class ScenarioRunner:
         unreachable = [
             done for done in self.injector.done.values() if done.fault.kind in UNREACHABLE_FAULTS
         ]
-        detected_s = (
-            monitor.detected_s(unreachable) if unreachable and self.scenario.survivors else None
-        )
-        if detected_s is not None:
+        if detected_s := monitor.detected_s(unreachable):
             figures["detected_s"] = detected_s
         if monitor.console_s and monitor.login_s:
             figures["console_s"], figures["login_s"] = max(monitor.console_s), max(monitor.login_s)

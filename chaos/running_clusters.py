@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
 import signal
 import subprocess
 import time
 from pathlib import Path
-from typing import Any
 from urllib.parse import urlsplit
 
-from chaos.environments import process_tree
+from chaos.environments import ClusterEnvironment, process_tree
 from chaos.http_client import Credentials
 from chaos.lab import LabError
 
@@ -22,29 +20,14 @@ LABEL = "holdfast.allow-chaos"
 DOCKER_TIMEOUT_S = 60.0
 
 
-class RunningCluster:
-    """Base class for a running cluster whose nodes listen on this machine's ports."""
-
-    nodes = range(1, 5)
-
-    def __init__(self) -> None:
-        self.credentials = Credentials(access_key="", secret_key="")
-
-    def network(self) -> contextlib.AbstractContextManager[None]:
-        return contextlib.nullcontext()
-
-    def client(self, argv: list[str], **kwargs: Any) -> subprocess.Popen[Any]:
-        return subprocess.Popen(argv, **kwargs)
-
-
-class RunningDevCluster(RunningCluster):
+class RunningDevCluster(ClusterEnvironment):
     """The nodes of a running `holdfast dev`, which restarts them when they exit."""
 
     description = "running `holdfast dev` cluster: processes are killed or paused"
 
     def __init__(self, directory: Path) -> None:
-        super().__init__()
         self.directory = directory.absolute()
+        self._members: list[dict[str, str]] = []
 
     def up(self) -> None:
         """Reads the permit file. Raises LabError if there is none."""
@@ -79,7 +62,7 @@ class RunningDevCluster(RunningCluster):
         return self._address(node, "console")
 
     def peer(self, node: int) -> str:
-        return str(self._members[node - 1]["peer"])
+        return self._members[node - 1]["peer"]
 
     def _home(self, node: int) -> Path:
         return self.directory / f"node{node}"
@@ -99,16 +82,8 @@ class RunningDevCluster(RunningCluster):
                 return process_tree(pid)
         return []
 
-    def running(self, node: int) -> bool:
-        return bool(self.pids(node))
-
     def powered(self, node: int) -> bool:
         return not (self._home(node) / HOLD_FILE).exists()
-
-    def signal(self, node: int, number: signal.Signals) -> None:
-        for pid in self.pids(node):
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, number)
 
     def poweroff(self, *nodes: int) -> float:
         """Kills the nodes and prevents their restart until `poweron()`."""
@@ -123,13 +98,12 @@ class RunningDevCluster(RunningCluster):
         (self._home(node) / HOLD_FILE).unlink(missing_ok=True)
 
 
-class ComposeCluster(RunningCluster):
+class ComposeCluster(ClusterEnvironment):
     """The containers of docker-compose.yml, controlled through the `docker` command."""
 
     description = "Docker Compose: containers are killed or paused"
 
     def __init__(self) -> None:
-        super().__init__()
         self.off: set[int] = set()
 
     def _docker(self, *argv: str) -> str:

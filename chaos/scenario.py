@@ -66,7 +66,6 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     @property
     def wants_workers(self) -> bool:
-        """Returns whether the nodes must run with several workers."""
         return any(fault.kind is FaultKind.KILL_WORKER for fault in self.fault)
 
     @property
@@ -75,7 +74,6 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 def builtin_scenario_names() -> list[str]:
-    """Returns the names of the built-in scenarios."""
     return sorted(path.stem for path in SHIPPED.glob("*.toml"))
 
 
@@ -117,7 +115,7 @@ def _explain(text: str) -> str:
     if "Invalid enum value" in message:
         wrong = message.partition("'")[2].rstrip("'")
         near = difflib.get_close_matches(wrong, list(FAULTS), n=1)
-        return f"{location}: unknown value {wrong!r};" + (
+        return f"{location}: unknown value {wrong!r}; " + (
             f"did you mean {near[0]}?" if near else f"valid values: {', '.join(FAULTS)}"
         )
     if "unknown field" in message:

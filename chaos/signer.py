@@ -25,7 +25,7 @@ def query_string(pairs: Query) -> str:
 
 
 class Signer:
-    """Signs with its creation time, so its signed headers expire after 15 minutes. Paths must be URL-encoded."""
+    """A SigV4 signer. It uses its creation time, so signed headers expire after 15 minutes. Paths must be encoded."""
 
     def __init__(self, access_key: str, secret_key: str, region: str = "us-east-1") -> None:
         self.date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())

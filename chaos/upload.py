@@ -18,7 +18,9 @@ import re
 import sys
 import threading
 import time
+from collections import deque
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from chaos.http_client import (
@@ -28,16 +30,13 @@ from chaos.http_client import (
     UnexpectedResponse,
     parse_endpoint,
 )
+from chaos.signer import Query
 
 MIB = 1 << 20
 
 
 def mebibyte(base: bytes, number: int) -> bytes:
     return number.to_bytes(16, "big") + base[16:]
-
-
-def base_block(seed: str) -> bytes:
-    return random.Random(seed).randbytes(MIB)
 
 
 class Progress:
@@ -64,12 +63,13 @@ class Progress:
 
 
 class Upload:
+    """Uploads or verifies the generated object that the command line describes."""
+
     def __init__(self, args: argparse.Namespace) -> None:
         self.args, self.path = args, f"/{args.bucket}/{args.key}"
-        self.base = base_block(args.key)
+        self.base = random.Random(args.key).randbytes(MIB)
         self.progress = Progress(args.size_mb * MIB, args.mark)
         self.etags: dict[int, str] = {}
-        self.md5s: dict[int, bytes] = {}
         self.errors: list[str] = []
 
     def s3(self) -> S3Client:
@@ -78,27 +78,30 @@ class Upload:
             parse_endpoint(self.args.endpoint), Credentials.from_environment(), timeout_s=timeout_s
         )
 
-    def streamed(self) -> str:
-        """Uploads with a single PUT and returns the ETag."""
+    def _put_blocks(self, s3: S3Client, query: Query, numbers: range, what: str = "") -> str:
+        """Sends these MiBs of the body in one PUT, and returns its checked ETag. `what` begins error messages."""
         digest = hashlib.md5(usedforsecurity=False)
 
         def body() -> Iterator[bytes]:
-            for number in range(self.args.size_mb):
+            for number in numbers:
                 block = mebibyte(self.base, number)
                 digest.update(block)
                 yield block
 
-        with self.s3() as s3:
-            length = self.args.size_mb * MIB
-            response = s3.call("PUT", self.path, (), body(), length=length, on_sent=self.sent)
+        length = len(numbers) * MIB
+        response = s3.call(
+            "PUT", self.path, query, body(), length=length, on_sent=self.progress.step
+        )
         if response.status != 200:
-            raise TransportError(f"{response.status} {response.body[:300]!r}")
+            raise TransportError(f"{what}{response.status} {response.body[:300]!r}")
         if response.headers["etag"].strip('"') != digest.hexdigest():
-            raise TransportError(f"wrong ETag {response.headers['etag']}")
+            raise TransportError(f"{what}wrong ETag {response.headers['etag']}")
         return response.headers["etag"]
 
-    def sent(self, count: int) -> None:
-        self.progress.step(count)
+    def streamed(self) -> str:
+        """Uploads with a single PUT and returns the ETag."""
+        with self.s3() as s3:
+            return self._put_blocks(s3, (), range(self.args.size_mb))
 
     def multipart(self) -> str:
         """Uploads parts over several connections, without retries, and returns the object's ETag."""
@@ -109,16 +112,9 @@ class Upload:
                 raise UnexpectedResponse(f"no upload id in {started.body!r}")
             upload_id = found[1].decode()
             starts = list(range(0, self.args.size_mb, self.args.part_mb))
-            queue = list(enumerate(starts, 1))[::-1]
-            mutex = threading.Lock()
-            threads = [
-                threading.Thread(target=self._parts, args=(queue, mutex, upload_id), daemon=True)
-                for _ in range(self.args.conns)
-            ]
-            for thread in threads:
-                thread.start()
-            for thread in threads:
-                thread.join()
+            queue = deque(enumerate(starts, 1))
+            with ThreadPoolExecutor(self.args.conns) as pool:
+                list(pool.map(lambda _: self._parts(queue, upload_id), range(self.args.conns)))
             if self.errors:
                 raise TransportError("; ".join(self.errors[:3]))
             rows = "".join(
@@ -130,37 +126,28 @@ class Upload:
         self.progress.step()
         if b"<Error>" in ended.body:  # S3 can report an error in a 200 response
             raise TransportError(ended.body[:300].decode())
-        expected = hashlib.md5(b"".join(self.md5s[n] for n in sorted(self.md5s))).hexdigest()
+        digests = "".join(self.etags[n].strip('"') for n in sorted(self.etags))
+        expected = hashlib.md5(bytes.fromhex(digests)).hexdigest()
         if f"{expected}-{len(starts)}".encode() not in ended.body:
             raise TransportError(f"wrong ETag in {ended.body[:500]!r}")
         return f"{expected}-{len(starts)}"
 
-    def _parts(self, queue: list[tuple[int, int]], mutex: threading.Lock, upload_id: str) -> None:
+    def _parts(self, queue: deque[tuple[int, int]], upload_id: str) -> None:
         try:
             with self.s3() as s3:
                 while not self.errors:
-                    with mutex:
-                        if not queue:
-                            return
-                        number, start = queue.pop()
+                    try:
+                        number, start = queue.popleft()
+                    except IndexError:
+                        return
                     self._part(s3, number, start, upload_id)
         except OSError as error:
             self.errors.append(f"{time.monotonic():.3f} {error}")
 
     def _part(self, s3: S3Client, number: int, start: int, upload_id: str) -> None:
-        end = min(start + self.args.part_mb, self.args.size_mb)
-        blocks = [mebibyte(self.base, n) for n in range(start, end)]
-        digest = hashlib.md5(usedforsecurity=False)
-        for block in blocks:
-            digest.update(block)
+        blocks = range(start, min(start + self.args.part_mb, self.args.size_mb))
         query = [("partNumber", str(number)), ("uploadId", upload_id)]
-        size = (end - start) * MIB
-        response = s3.call("PUT", self.path, query, blocks, length=size, on_sent=self.sent)
-        if response.status != 200:
-            raise TransportError(f"part {number}: {response.status} {response.body[:300]!r}")
-        if response.headers["etag"].strip('"') != digest.hexdigest():
-            raise TransportError(f"part {number}: wrong ETag {response.headers['etag']}")
-        self.etags[number], self.md5s[number] = response.headers["etag"], digest.digest()
+        self.etags[number] = self._put_blocks(s3, query, blocks, f"part {number}: ")
         self.progress.step()
 
     def put(self) -> dict[str, Any]:

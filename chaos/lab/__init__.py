@@ -9,7 +9,7 @@ needs root, `ip`, `nft`, `mkfs.ext4`, `losetup` and a kernel with veth, bridge, 
     with Lab(["python3", "server.py", "--node", "{node}"], nodes=4, drives=4) as lab:
         lab.wait_port(1, 9000)
         lab.poweroff(2)
-        lab.run("client", ["python3", "put.py"], check=True)
+        lab.popen("client", ["python3", "put.py"]).wait()
         lab.poweron(2)
 
 {node} {name} {ip} {dir} {disks} {nodes} are substituted in the command and in environment values.

@@ -26,12 +26,27 @@ import os
 import signal
 import subprocess
 import sys
+from collections.abc import Callable
 
+from .drives import Drives
 from .lab import Lab
 from .system import LabError
 
-FAULTS = ["badsector", "fail", "flip", "free", "full", "hang", "lie", "ok", "readonly"]
-FAULTS += ["replace", "slow", "stats", "wipe"]
+FAULTS: dict[str, Callable[..., object]] = {
+    "badsector": Drives.badsector,
+    "fail": Drives.fail,
+    "flip": Drives.flip,
+    "free": Drives.free,
+    "full": Drives.full,
+    "hang": Drives.hang,
+    "lie": Drives.lie,
+    "ok": Drives.ok,
+    "readonly": Drives.readonly,
+    "replace": Drives.replace,
+    "slow": Drives.slow,
+    "stats": Drives.stats,
+    "wipe": Drives.wipe,
+}
 
 
 def reaper(name: str) -> int:
@@ -110,7 +125,7 @@ def drive_fault(lab: Lab, args: argparse.Namespace) -> int:
     values = [kinds.get(args.fault, str)(a) for a in args.args]
     if args.fault == "flip" and len(values) > 1:
         values[1] = int(values[1])
-    result = getattr(lab.drives, args.fault)(args.node, args.drive, *values)
+    result = FAULTS[args.fault](lab.drives, args.node, args.drive, *values)
     if result is not None:
         print(json.dumps(result))
     return 0

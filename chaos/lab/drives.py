@@ -23,7 +23,7 @@ FIBMAP, FIGETBSZ = 1, 2
 
 
 class Drives:
-    """The drives of one laboratory, numbered from 1 on each node."""
+    """The virtual drives of all simulated hosts, numbered from 1 on each, and the faults that they can have."""
 
     def __init__(self, context: LabContext) -> None:
         self.context = context
@@ -151,10 +151,10 @@ class Drives:
                     os.close(fd)
 
     @operation
-    def fail(self, node: int, drive: int, what: str = "all", probability: float = 1.0) -> None:
+    def fail(self, node: int, drive: int, what: str = "all") -> None:
         """Evicts cached file data, then fails block requests with EIO."""
         self.drop_caches(node, drive)
-        self._fault(node, drive, fail=what, probability=probability)
+        self._fault(node, drive, fail=what)
 
     @operation
     def fail_writes(self, node: int, drive: int, count: int = 1) -> None:
@@ -308,7 +308,4 @@ class Drives:
 
     def stats(self, node: int, drive: int) -> dict[str, int]:
         """Returns the block request counters: read, write, fsync and errors."""
-        counters: dict[str, int] = self._request(node, do="stats")["stats"][
-            str(self._fuse_dir(node, drive))
-        ]
-        return counters
+        return dict(self._request(node, do="stats")["stats"][str(self._fuse_dir(node, drive))])

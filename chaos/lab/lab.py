@@ -1,4 +1,4 @@
-"""Sets up and removes a power-off laboratory of virtual hosts, and controls their power and processes."""
+"""Creates and removes the virtual hosts of power-loss tests, and controls their power and processes."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def missing_requirement() -> str | None:
 
 
 class Lab:
-    """A laboratory of nodes numbered from 1. `fabric` controls the network and `drives` the drives.
+    """A set of virtual hosts, numbered from 1, with their network (`fabric`) and virtual `drives`.
 
     Leaving the `with` block, `down()` or the exit of the owning process (which a reaper process watches) removes
     processes, mounts, loop devices and namespaces. The next `up()` with the same name removes anything that a crash
@@ -220,36 +220,19 @@ class Lab:
         self.context.children.append(child)
         return child
 
-    def run(
-        self,
-        host: int | str,
-        argv: list[str],
-        check: bool = False,
-        timeout: float | None = None,
-        **kwargs: Any,
-    ) -> subprocess.CompletedProcess[Any]:
-        kwargs.setdefault("capture_output", True)
-        kwargs.setdefault("text", True)
-        full = ["ip", "netns", "exec", self.context.ns(host), *argv]
-        return subprocess.run(full, check=check, timeout=timeout, **kwargs)
-
     def pids(self, node: int | str) -> list[int]:
         return pids_in_netns(self.context.ns(node))
 
-    def wait_port(
-        self, node: int, port: int, timeout: float = 20, source: int | str = "client"
-    ) -> float:
-        """Waits until node:port accepts a TCP connection from `source`. Returns the seconds waited."""
-        begun = time.monotonic()
+    def wait_port(self, node: int, port: int, timeout: float = 20) -> None:
+        """Waits until node:port accepts a TCP connection from the client host."""
 
         def attempt() -> bool:
-            with self.netns(source), contextlib.suppress(OSError):
+            with self.netns("client"), contextlib.suppress(OSError):
                 socket.create_connection((self.ip(node), port), timeout=0.5).close()
                 return True
             return False
 
         wait_until(attempt, timeout, f"node{node}:{port} to accept", step_s=0.02)
-        return time.monotonic() - begun
 
     def status(self) -> dict[str, Any]:
         state = self.context.state

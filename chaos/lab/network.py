@@ -28,7 +28,7 @@ def _port(host: int | str) -> str:
 
 
 class LabNetwork:
-    """The network of one laboratory. A host is a node number, from 1, or "client"."""
+    """The virtual network between the simulated hosts. A host is a node number, from 1, or "client"."""
 
     def __init__(self, context: LabContext) -> None:
         self.context = context
@@ -154,9 +154,7 @@ class LabNetwork:
     def slow(
         self, node: int, delay: float = 0, jitter: float = 0, loss: float = 0, rate: float = 0
     ) -> None:
-        """Degrades both directions of a link: delay and jitter in ms, loss in percent, rate in Mbit/s (0:
-        unlimited).
-        """
+        """Degrades a link both ways: delay and jitter in ms, loss in percent, rate in Mbit/s (0: unlimited)."""
         self.context.need(node)
         self._slow(node, {"delay": delay, "jitter": jitter, "loss": loss, "rate": rate})
         self.context.mark(node, f"slow link {self.context.state.slow[str(node)]}")

@@ -1,4 +1,4 @@
-"""Stores the state of one power-off laboratory on disk and manages its lock, logs and helper processes.
+"""Stores the state of the virtual test hosts on disk, and manages their lock, logs and helper processes.
 
 All processes that use a laboratory share its `state.json`. Each public operation takes the lock, reloads the state,
 acts and saves the state.
@@ -80,7 +80,7 @@ def operation(method: Callable[Concatenate[S, P], R]) -> Callable[Concatenate[S,
 
 
 class LabContext:
-    """One laboratory's directory and state, shared by `Lab`, `Fabric` and `Drives`."""
+    """The working directory and saved state of one set of virtual hosts, with the lock that protects them."""
 
     def __init__(self, name: str, state: State) -> None:
         self.name, self.dir, self.state = name, base_dir() / name, state

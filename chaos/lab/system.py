@@ -1,4 +1,4 @@
-"""Wraps the Linux facilities that the power-off laboratory uses: commands, namespaces, processes and mounts."""
+"""Linux helpers for fault injection: run commands, find and signal processes, and enter network namespaces."""
 
 from __future__ import annotations
 

@@ -14,7 +14,6 @@ import ctypes
 import errno
 import json
 import os
-import random
 import socket
 import stat
 import struct
@@ -27,6 +26,8 @@ libc = ctypes.CDLL(None, use_errno=True)
 
 
 class VDisk(threading.Thread):
+    """Serves one disk image through FUSE, and injects faults into its reads and writes."""
+
     MAX = 1 << 20
 
     def __init__(self, mountpoint: str, image: str):
@@ -78,20 +79,14 @@ class VDisk(threading.Thread):
         if op == 26:  # INIT
             _, _, readahead = struct.unpack_from("<III", head, 40)
             flags = 1 | 1 << 5 | 1 << 15 | 1 << 22  # async read, big writes, async dio, max_pages
-            return struct.pack(
-                "<IIIIHHIIHH8I",
-                7,
-                31,
-                readahead,
-                flags,
+            limits = (
                 64,
                 48,
                 self.MAX,
                 1,
                 self.MAX // 4096,
-                0,
-                *[0] * 8,
-            )
+            )  # queue depths, write size, tick, pages
+            return struct.pack("<IIIIHHIIH34x", 7, 31, readahead, flags, *limits)
         if op == 1:  # LOOKUP
             name = (bytes(head[40:]) + bytes(data[: max(0, size - 80)])).split(b"\0")[0]
             if name != b"disk":
@@ -127,9 +122,7 @@ class VDisk(threading.Thread):
         delay = faults.get("slow_ms", 0) / 1000 + count / faults.get("bytes_per_s", float("inf"))
         if delay:
             time.sleep(delay)
-        broken = faults.get("fail") in (group, "all") and random.random() < faults.get(
-            "probability", 1
-        )
+        broken = faults.get("fail") in (group, "all")
         hit = [r for r in self.bad if r[0] < offset + count and offset < r[1]]
         if kind == "write" and hit:  # a drive remaps a bad sector on writing
             self.bad = [r for r in self.bad if r not in hit]
@@ -159,8 +152,6 @@ def vdisk_main(sock_path: str) -> None:
                     disks[request["mountpoint"]].start()
                 elif request["do"] == "faults":
                     disks[request["mountpoint"]].set_faults(request["faults"])
-                elif request["do"] == "detach":
-                    disks.pop(request["mountpoint"], None)
                 answer: dict[str, Any] = {"stats": {k: v.stats for k, v in disks.items()}}
             except Exception as error:  # reported to the caller
                 answer = {"error": repr(error)}
