@@ -24,9 +24,9 @@ from google.protobuf.message import DecodeError
 from node.cluster.failure_detector import DetectorRules, FailureDetector, PeerStatus
 from node.guard.breaker import BreakerState
 from node.guard.guard import Guard
-from node.guard.observer import Observer
 from node.guard.targets import Target
 from node.limits import QUIET_AFTER_S
+from node.observe.metrics.guard import GuardMetrics
 from node.rpc.auth import IncarnationTable, wrong_secret
 from node.rpc.client import PeerClient
 from node.rpc.errors import BAD_MESSAGE, STALE_INCARNATION, UNKNOWN_NODE, WRONG_TARGET, PeerRefused
@@ -112,7 +112,7 @@ class Membership:
         heartbeats: HeartbeatSender,
         links: PeerClient,
         clock: Clock,
-        observer: Observer,
+        observer: GuardMetrics,
         roster: IncarnationTable,
         rules: DetectorRules | None = None,
     ) -> None:

@@ -40,7 +40,7 @@ CLOSED = BreakerState.CLOSED  # read on every call, and enum lookups are slow
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BreakerRules:
-    """Breaker thresholds. It opens when `slow_share` of `slow_window` calls take at least `slow_s`."""
+    """The thresholds of a circuit breaker. It opens when `slow_share` of `slow_window` calls take at least `slow_s`."""
 
     failures: int = 3
     slow_s: float = 1.0
@@ -54,10 +54,6 @@ class BreakerRules:
     def __post_init__(self) -> None:
         assert self.failures > 0 and self.slow_window > 0 and 0 < self.slow_share <= 1
         assert 0 < self.open_s <= self.open_cap_s and self.growth >= 1 and 0 <= self.jitter < 1
-
-
-def always_true() -> bool:
-    return True
 
 
 class Breaker:
@@ -74,7 +70,7 @@ class Breaker:
         "state",
     )
 
-    def __init__(self, rules: BreakerRules, permit: Callable[[], bool] = always_true) -> None:
+    def __init__(self, rules: BreakerRules, permit: Callable[[], bool] = lambda: True) -> None:
         """`permit` is called before failures open the breaker, and keeps it closed by returning False."""
         self.state = BreakerState.CLOSED
         self._rules = rules

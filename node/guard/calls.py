@@ -14,9 +14,9 @@ from typing import Generic, Protocol, TypeVar
 import msgspec
 
 from node.errors import DeadlineExceeded, HoldfastError
-from node.guard.observer import Observer
 from node.guard.targets import InFlightCount, Target
 from node.guard.timer_wheel import Cancel, TimerWheel
+from node.observe.metrics.guard import GuardMetrics
 from node.runtime.interfaces import Clock
 
 T = TypeVar("T")
@@ -25,10 +25,10 @@ Send = Callable[[Answered], None]
 
 
 class Guard(Protocol):
-    """The part of node.guard.guard.Guard that calls use, declared here to avoid an import cycle."""
+    """The interface through which a call reports its result. It is declared here to avoid an import cycle."""
 
     clock: Clock
-    observer: Observer
+    observer: GuardMetrics
     bounds: TimerWheel
 
     def publish(self, target: Target) -> None: ...
@@ -43,22 +43,9 @@ class Guard(Protocol):
     ) -> str: ...
 
 
-class Call(Generic[T]):
+class Call(msgspec.Struct, Generic[T], eq=False):
     """One call in flight, created by Guard.start."""
 
-    __slots__ = (
-        "began",
-        "blames",
-        "cancel_bound",
-        "future",
-        "guard",
-        "name",
-        "path",
-        "row",
-        "target",
-        "ticket",
-        "timeout_s",
-    )
     guard: Guard
     path: str
     name: str
@@ -69,14 +56,11 @@ class Call(Generic[T]):
     timeout_s: float
     blames: bool  # whether a timeout counts against the target
     future: asyncio.Future[T]
-    cancel_bound: Cancel | None
+    cancel_bound: Cancel | None = None
 
     def expire(self) -> None:
-        future = self.future
-        if not future.done():
-            future.set_exception(
-                DeadlineExceeded(f"{self.path} {self.name}: no response in {self.timeout_s:.3g} s")
-            )
+        text = f"{self.path} {self.name}: no response in {self.timeout_s:.3g} s"
+        self.fail(DeadlineExceeded(text))
 
     def fail(self, error: HoldfastError) -> None:
         if not self.future.done():

@@ -33,12 +33,13 @@ from node.errors import (
 )
 from node.guard.breaker import CLOSED, PASS, REFUSED, Breaker, BreakerRules, BreakerState
 from node.guard.calls import PENDING, Call, CallGroup, Outcome, Send
-from node.guard.observer import NullObserver, Observer
 from node.guard.policy import CallPolicy as CallPolicy
 from node.guard.policy import Policy
 from node.guard.retry import backoff_s
 from node.guard.targets import InFlightCount, PolicyState, RequestStats, Target
 from node.guard.timer_wheel import TimerWheel
+from node.observe.metrics import Metrics
+from node.observe.metrics.guard import GuardMetrics
 from node.runtime.interfaces import Clock, Rng
 
 T = TypeVar("T")
@@ -66,25 +67,22 @@ def is_error_response(error: BaseException) -> bool:
 
 
 class Guard:
-    """Protects calls according to their policies. `enabled=False` exists only to benchmark the overhead."""
+    """Applies the timeouts, concurrency limits, circuit breakers and retries of a policy to calls.
+
+    `enabled=False` exists only to benchmark the overhead.
+    """
 
     def __init__(
-        self,
-        clock: Clock,
-        rng: Rng,
-        observer: Observer | None = None,
-        *,
-        enabled: bool = True,
+        self, clock: Clock, rng: Rng, observer: GuardMetrics | None = None, *, enabled: bool = True
     ) -> None:
         self.clock = clock
-        self.observer: Observer = observer if observer is not None else NullObserver()
+        self.observer = observer if observer is not None else Metrics().guard
         self._rng = rng
         self._enabled = enabled
         self._targets: dict[tuple[str, str, str], Target] = {}
         self.rows: dict[tuple[str, str], PolicyState] = {}  # for `run`
-        self.calls = defaultdict[tuple[str, str], InFlightCount](
-            InFlightCount
-        )  # for `start` and `call_group`
+        # For `start` and `call_group`.
+        self.calls = defaultdict[tuple[str, str], InFlightCount](InFlightCount)
         self._may_open: Callable[[Target], bool] | None = None
         self.requests = RequestStats()
         self.bounds = TimerWheel(clock)
@@ -107,7 +105,6 @@ class Guard:
         return found
 
     def targets(self, kind: str | None = None) -> tuple[Target, ...]:
-        """Returns the known targets, optionally of one kind."""
         return tuple(t for t in self._targets.values() if kind is None or t.kind == kind)
 
     def set_open_veto(self, may_open: Callable[[Target], bool]) -> None:
@@ -151,46 +148,31 @@ class Guard:
         """
         if not self._enabled:
             return begin()
-        loop = asyncio.get_running_loop()
         now = self.clock.monotonic()
         bound = min(policy.attempt_s, deadline - now)
         if bound <= 0:
-            return self._refuse(
-                loop, path, name, DeadlineExceeded(f"{path} {name}: deadline exceeded")
-            )
+            return self._refuse(path, name, DeadlineExceeded(f"{path} {name}: deadline exceeded"))
         row = self.calls[path, name]
         if row.running >= policy.max_running:
-            return self._refuse(
-                loop, path, name, Shed(f"{path} {name}: {row.running} calls in flight")
-            )
+            return self._refuse(path, name, Shed(f"{path} {name}: {row.running} calls in flight"))
         ticket = PASS
         if target is not None and target.breaker.state is not CLOSED:
             try:
                 ticket = self._admit(target, now)
             except TargetDown as down:
-                return self._refuse(loop, path, name, down)
+                return self._refuse(path, name, down)
         try:
             future = begin()
         except HoldfastError as error:
-            future = loop.create_future()
+            future = asyncio.get_running_loop().create_future()
             future.set_exception(error)
-        call: Call[T] = Call()
-        call.guard = self
-        call.path = path
-        call.name = name
-        call.row = row
-        call.target = target
-        call.ticket = ticket
-        call.began = now
-        call.timeout_s = bound
-        call.blames = bound >= BLAME_SHARE * policy.attempt_s
-        call.future = future
+        blames = bound >= BLAME_SHARE * policy.attempt_s
+        call = Call(self, path, name, row, target, ticket, now, bound, blames, future)
         row.running += 1
         if target is not None:
             target.waiting[call] = call.fail
         if future.done():
             # Record it now: a caller that retries in a tight loop may never let callbacks run.
-            call.cancel_bound = None
             call.finished(future)
         else:
             call.cancel_bound = self.bounds.add(now + bound, call.expire)
@@ -236,9 +218,8 @@ class Guard:
                 ticket = PASS if well else self._admit(target, now)
             except HoldfastError as error:
                 self.observer.guard_outcome(path, name, _outcome(error), 0.0)
-                answers[index] = error.with_traceback(
-                    None
-                )  # the traceback would keep the payloads alive
+                # The traceback would keep the payloads alive.
+                answers[index] = error.with_traceback(None)
                 continue
             answered = partial(group.answered, index)
             group.sent[index] = target, ticket, answered
@@ -253,11 +234,9 @@ class Guard:
             group.cancel_late = self.bounds.add(now + late_s, group.deliver)
         return future
 
-    def _refuse(
-        self, loop: asyncio.AbstractEventLoop, path: str, name: str, error: HoldfastError
-    ) -> asyncio.Future[T]:
+    def _refuse(self, path: str, name: str, error: HoldfastError) -> asyncio.Future[T]:
         self.observer.guard_outcome(path, name, _outcome(error), 0.0)
-        refused: asyncio.Future[T] = loop.create_future()
+        refused: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         refused.set_exception(error)
         return refused
 
@@ -318,7 +297,8 @@ class Guard:
             return await attempt(deadline)
         clock = self.clock
         deadline = min(deadline, clock.monotonic() + policy.total_s)
-        row = self.rows.get((path, name)) or self._row(path, name, policy)
+        if (row := self.rows.get((path, name))) is None:
+            row = self.rows[path, name] = PolicyState(path, name, policy)
         began = clock.monotonic()
         outcome = "error"
         try:
@@ -408,10 +388,6 @@ class Guard:
         try:
             async with timeout:
                 result = await attempt(now + bound)
-        except asyncio.CancelledError:
-            if target is not None:
-                target.breaker.neutral(ticket)
-            raise
         except TimeoutError as error:
             if not timeout.expired():  # raised by an inner timeout
                 if target is not None:
@@ -430,7 +406,7 @@ class Guard:
             # An inner timeout has already been counted against its own target.
             self.classify(target, ticket, error, self.clock.monotonic() - now, expired_blames=False)
             raise
-        except BaseException:
+        except BaseException:  # includes cancellation
             if target is not None:
                 target.breaker.neutral(ticket)
             raise
@@ -446,7 +422,7 @@ class Guard:
         before = target.breaker.state
         ticket = target.breaker.admit(now)
         if target.breaker.state is not before:
-            self._moved(target, before)
+            self.publish(target)
         if ticket == REFUSED:
             raise TargetDown(
                 f"{target.kind} {target.name} ({target.klass}) is unavailable: circuit breaker open"
@@ -458,7 +434,6 @@ class Guard:
         return self._admit(target, self.clock.monotonic())
 
     def succeeded(self, target: Target, ticket: int, seconds: float) -> None:
-        """Records a successful response."""
         if target.breaker.succeeded(ticket, self.clock.monotonic(), seconds):
             self.publish(target)
 
@@ -485,8 +460,7 @@ class Guard:
             breaker.failed(ticket, self.clock.monotonic(), self._rng.uniform(0.0, 1.0))
         else:
             breaker.neutral(ticket)
-        if breaker.state is not before:
-            self._moved(target, before)
+        self._moved(target, before)
         return outcome
 
     def probe_succeeded(self, target: Target) -> None:
@@ -501,17 +475,11 @@ class Guard:
             self.publish(target)
 
     def publish(self, target: Target) -> None:
-        """Reports the breaker's state to the observer."""
         if target.kind == "peer":
             self.observer.breaker_state(target.name, target.klass, int(target.breaker.state))
 
-    def _row(self, path: str, name: str, policy: Policy) -> PolicyState:
-        row = self.rows[(path, name)] = PolicyState(path, name, policy)
-        return row
-
 
 def _outcome(error: BaseException) -> str:
-    """Returns the metric label for an error."""
     if isinstance(error, ClientError):
         return "client_error"
     if isinstance(error, Shed):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import typing
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 
 from node import limits
 from node.protocol import drive_ops
@@ -27,37 +27,18 @@ class CallPolicy:
     max_running: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
 class Policy:
     """Limits for work that Guard.run may retry. `attempt_s` limits one attempt and `total_s` all of them."""
 
     attempt_s: float
     total_s: float
-    retries: int
-    backoff_s: tuple[float, ...]
-    max_running: int
-    max_waiting: int
-    idempotent: bool
-
-
-def _row(
-    attempt_s: float,
-    total_s: float,
-    retries: int,
-    backoff_s: tuple[float, ...],
-    max_running: int,
-    max_waiting: int,
-    idempotent: bool,
-) -> Policy:
-    return Policy(
-        attempt_s=attempt_s,
-        total_s=total_s,
-        retries=retries,
-        backoff_s=backoff_s,
-        max_running=max_running,
-        max_waiting=max_waiting,
-        idempotent=idempotent,
-    )
+    _: KW_ONLY
+    retries: int = 0
+    backoff_s: tuple[float, ...] = ()
+    max_running: int = 1
+    max_waiting: int = 0
+    idempotent: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,7 +48,7 @@ class AdmissionClass:
     share: float
     max_running: int
     waiting: int
-    wait_s: float
+    wait_s: float = limits.ADMISSION_WAIT_S
 
 
 _QUEUE = limits.PEER_QUEUE_FRAMES
@@ -166,13 +147,9 @@ S3_OPERATIONS: dict[str, float] = {
 
 # ---- S3 admission, by request class (node.s3.admission) ----
 S3_LANES: dict[str, AdmissionClass] = {
-    "read": AdmissionClass(
-        share=0.06, max_running=256, waiting=256, wait_s=limits.ADMISSION_WAIT_S
-    ),
-    "write": AdmissionClass(
-        share=0.18, max_running=128, waiting=256, wait_s=limits.ADMISSION_WAIT_S
-    ),
-    "list": AdmissionClass(share=0.08, max_running=32, waiting=64, wait_s=limits.ADMISSION_WAIT_S),
+    "read": AdmissionClass(share=0.06, max_running=256, waiting=256),
+    "write": AdmissionClass(share=0.18, max_running=128, waiting=256),
+    "list": AdmissionClass(share=0.08, max_running=32, waiting=64),
     "upload": AdmissionClass(
         share=0.19,
         max_running=limits.UPLOAD_CONCURRENCY,
@@ -184,57 +161,60 @@ S3_LANES: dict[str, AdmissionClass] = {
     ),
 }
 
-# ---- background jobs ----
+# ---- background jobs: seconds per attempt and in total ----
 JOBS: dict[str, Policy] = {
-    "heal": _row(            120.0, 120.0, 0, (),          4, 0, True),
-    "upload_sweep": _row(     60.0, 60.0, 0, (),          1, 0, True),
-    "lifecycle": _row(     DAY_S, DAY_S, 0, (),           1, 0, True),
-    "cold": _row(          DAY_S, DAY_S, 0, (),           1, 0, True),
-    "inventory": _row(       600.0, 600.0, 0, (),         1, 0, True),
-    "events": _row(           60.0, 60.0, 0, (),          1, 0, True),
-    "replication": _row(      60.0, 60.0, 0, (),          1, 0, True),
-    "resync": _row(          600.0, 600.0, 0, (),         1, 0, True),
-    "replicate": _row(       DAY_S, DAY_S, 0, (),       8, 0, True),
-    "migrate": _row(         DAY_S, DAY_S, 0, (),       1, 0, True),
-    "read_source": _row(      30.0, 200.0, 5, (0.5, 1.0, 2.0, 4.0, 8.0), 64, 256, True),
-    "ask_source": _row(       15.0, 15.0, 0, (),         64, 256, True),
-    "fill": _row(             120.0, 120.0, 0, (),        1, 0, True),
-    "vouch": _row(            10.0, 10.0, 0, (),          1, 0, True),
-    "move": _row(            DAY_S, DAY_S, 0, (),       1, 0, True),
-    "pause": _row(            10.0, 10.0, 0, (),          1, 0, True),
-    "census": _row(          120.0, 120.0, 0, (),        1, 0, True),
-    "settle": _row(           60.0, 60.0, 0, (),          1, 0, True),
-    "collect": _row(          60.0, 60.0, 0, (),          1, 0, True),
-    "readings": _row(         10.0, 10.0, 0, (),          1, 0, True),
-    "scrub": _row(            60.0, 60.0, 0, (),          1, 0, True),
-    "identity_refresh": _row(  3.0, 10.0, 2, (0.1, 0.2),  4, 0, True),
-    "key_uses": _row(         10.0, 10.0, 0, (),          1, 0, True),
-    "access_log": _row(       60.0, 60.0, 0, (),          1, 0, True),
-    "usage": _row(            60.0, 60.0, 0, (),          1, 0, True),
-    "vault_token": _row(      30.0, 30.0, 0, (),          1, 0, True),
-    "smart": _row(            60.0, 60.0, 0, (),          1, 0, True),
-    "drive_review": _row(     10.0, 10.0, 0, (),          1, 0, True),
-    "pools": _row(             5.0,  5.0, 0, (),          1, 0, True),
-    "peer_facts": _row(        2.0,  2.0, 0, (),          1, 0, True),
-    "gauges": _row(            1.0,  1.0, 0, (),          1, 0, True),
-}  # fmt: skip
+    "heal": Policy(120.0, 120.0, max_running=4),
+    "upload_sweep": Policy(60.0, 60.0),
+    "lifecycle": Policy(DAY_S, DAY_S),
+    "cold": Policy(DAY_S, DAY_S),
+    "inventory": Policy(600.0, 600.0),
+    "events": Policy(60.0, 60.0),
+    "replication": Policy(60.0, 60.0),
+    "resync": Policy(600.0, 600.0),
+    "replicate": Policy(DAY_S, DAY_S, max_running=8),
+    "migrate": Policy(DAY_S, DAY_S),
+    "read_source": Policy(
+        30.0, 200.0, retries=5, backoff_s=(0.5, 1.0, 2.0, 4.0, 8.0), max_running=64, max_waiting=256
+    ),
+    "ask_source": Policy(15.0, 15.0, max_running=64, max_waiting=256),
+    "fill": Policy(120.0, 120.0),
+    "vouch": Policy(10.0, 10.0),
+    "move": Policy(DAY_S, DAY_S),
+    "pause": Policy(10.0, 10.0),
+    "census": Policy(120.0, 120.0),
+    "settle": Policy(60.0, 60.0),
+    "collect": Policy(60.0, 60.0),
+    "readings": Policy(10.0, 10.0),
+    "scrub": Policy(60.0, 60.0),
+    "identity_refresh": Policy(3.0, 10.0, retries=2, backoff_s=(0.1, 0.2), max_running=4),
+    "key_uses": Policy(10.0, 10.0),
+    "access_log": Policy(60.0, 60.0),
+    "usage": Policy(60.0, 60.0),
+    "vault_token": Policy(30.0, 30.0),
+    "smart": Policy(60.0, 60.0),
+    "drive_review": Policy(10.0, 10.0),
+    "pools": Policy(5.0, 5.0),
+    "peer_facts": Policy(2.0, 2.0),
+    "gauges": Policy(1.0, 1.0),
+}
 
 # ---- console and admin API requests, and the calls that they make ----
 ADMIN: dict[str, Policy] = {
-    "config_read": _row(   3.0, 10.0, 2, (0.1, 0.2), 64, 256, True),
-    "change": _row(       10.0, 10.0, 0, (),         16,  64, False),
-    "census": _row(       60.0, 60.0, 0, (),          2,   4, True),
-    "query": _row(        15.0, 15.0, 0, (),        256, 256, False),
-    "issuer_keys": _row(   4.0,  4.0, 0, (),          8,  64, True),
-    "transfer": _row(   DAY_S, DAY_S, 0, (),       16,  16, False),
-    "DEFAULT": _row(       5.0,  5.0, 0, (),         64,  64, False),
-}  # fmt: skip
+    "config_read": Policy(
+        3.0, 10.0, retries=2, backoff_s=(0.1, 0.2), max_running=64, max_waiting=256
+    ),
+    "change": Policy(10.0, 10.0, max_running=16, max_waiting=64, idempotent=False),
+    "census": Policy(60.0, 60.0, max_running=2, max_waiting=4),
+    "query": Policy(15.0, 15.0, max_running=256, max_waiting=256, idempotent=False),
+    "issuer_keys": Policy(4.0, 4.0, max_running=8, max_waiting=64),
+    "transfer": Policy(DAY_S, DAY_S, max_running=16, max_waiting=16, idempotent=False),
+    "DEFAULT": Policy(5.0, 5.0, max_running=64, max_waiting=64, idempotent=False),
+}
 
 STREAMS = frozenset({"upload", "download"})
 
 
 def drive_operation_names() -> frozenset[str]:
-    """Returns the label of every drive operation."""
     return frozenset(drive_ops.label(op) for op in typing.get_args(drive_ops.DriveOp))
 
 
@@ -250,10 +230,7 @@ def validate_policy_tables(peer_methods: Iterable[str]) -> None:
             _assert_row(f"{table}[{name}]", row)
     assert sum(lane.share for lane in S3_LANES.values()) <= 1 + 1e-9, "S3_LANES: shares exceed 1"
     shortest_s = min(S3_OPERATIONS.values())
-    for table, calls in {
-        "PEER_METHODS": PEER_METHODS,
-        "DRIVE_OPERATIONS": DRIVE_OPERATIONS,
-    }.items():
+    for table, calls in (("PEER_METHODS", PEER_METHODS), ("DRIVE_OPERATIONS", DRIVE_OPERATIONS)):
         for name, call in calls.items():
             assert call.attempt_s > 0 and call.max_running > 0, f"{table}[{name}]: bounds"
             assert call.attempt_s < shortest_s, f"{table}[{name}]: outlives the request it serves"

@@ -1,24 +1,22 @@
 """A retry budget, which limits retries to a fraction of calls so that they cannot amplify an outage.
 
 Each first attempt earns a fraction of a token and each retry costs one. The budget is normally full, so occasional
-errors are retried immediately. When everything fails, retries add at most `earn_per_call` to the load.
+errors are retried immediately. When everything fails, retries add at most TOKENS_PER_CALL to the load.
 """
 
 from __future__ import annotations
 
+MAX_TOKENS = 10.0
+TOKENS_PER_CALL = 0.1
+
 
 class RetryBudget:
-    __slots__ = ("_cap", "_earn", "tokens")
-
-    def __init__(self, *, cap: float = 10.0, earn_per_call: float = 0.1) -> None:
-        assert cap >= 1 and 0 < earn_per_call <= 1
-        self.tokens = cap
-        self._cap = cap
-        self._earn = earn_per_call
+    def __init__(self) -> None:
+        self.tokens = MAX_TOKENS
 
     def earn(self) -> None:
         """Records a first attempt."""
-        self.tokens = min(self._cap, self.tokens + self._earn)
+        self.tokens = min(MAX_TOKENS, self.tokens + TOKENS_PER_CALL)
 
     def spend(self) -> bool:
         """Takes a token for a retry. Returns False if none is available."""

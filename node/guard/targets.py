@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from node.errors import (
-    HoldfastError,
-)
+from node.errors import HoldfastError
 from node.guard.breaker import Breaker
 from node.guard.bulkhead import Bulkhead
 from node.guard.policy import Policy
@@ -57,13 +55,8 @@ class RequestStats:
     def __init__(self) -> None:
         self.running = 0
         self.begun = 0
-        self.took: Callable[[float], None] = (
-            _ignore_latency  # gets the duration of each successful request
-        )
+        # Receives the duration of each successful request.
+        self.took: Callable[[float], None] = lambda _seconds: None
 
     def activity(self) -> tuple[int, int]:
         return self.running, self.begun
-
-
-def _ignore_latency(_seconds: float) -> None:
-    """The default latency callback, which does nothing."""

@@ -12,7 +12,8 @@ from __future__ import annotations
 import contextlib
 import contextvars
 import json
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from typing import Any
 
 import msgspec
 
@@ -20,9 +21,6 @@ from node.limits import AUDIT_LINE_BYTES
 
 AUDIT_PATH_CHARACTERS = 3200  # a bucket name and the longest key, fully percent-encoded
 AUDIT_FIELD_CHARACTERS = 1024  # limit of every other text field
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 _TARGET_PARAMETERS = (
     "UserName", "GroupName", "RoleName", "PolicyName", "PolicyArn", "RoleArn", "AccessKeyId", "AccountName",
@@ -73,12 +71,8 @@ def set_action(action: str, given: Mapping[str, object] | None = None) -> None:
 def set_result(request_id: str, status: int, *, error: str = "", sent_bytes: int = 0) -> None:
     """Records the result of the current request."""
     if (entry := current_record.get()) is not None:
-        entry.id, entry.status, entry.error, entry.sent_bytes = (
-            request_id,
-            status,
-            error,
-            sent_bytes,
-        )
+        entry.id, entry.status = request_id, status
+        entry.error, entry.sent_bytes = error, sent_bytes
 
 
 def should_log(entry: AuditRecord) -> bool:
@@ -87,7 +81,6 @@ def should_log(entry: AuditRecord) -> bool:
 
 
 def encode_line(entry: AuditRecord) -> bytes:
-    """Encodes a record as a line of JSON."""
     with contextlib.suppress(UnicodeEncodeError):  # a lone surrogate
         line = msgspec.json.encode(entry)
         if len(line) <= AUDIT_FIELD_CHARACTERS and line.isascii() and b"\x7f" not in line:

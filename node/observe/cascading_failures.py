@@ -19,7 +19,7 @@ class FailureEvent(enum.StrEnum):
     UPLOAD_FAILED = "upload_failed"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
 class CascadePattern:
     """A cascade in which `effect` occurs at most `window_s` after `cause`."""
 
@@ -34,36 +34,25 @@ class CascadePattern:
 
 
 PATTERNS: tuple[CascadePattern, ...] = (
-    CascadePattern(
-        cause=FailureEvent.PEER_UNREACHABLE, effect=FailureEvent.LOCK_TIMEOUT, window_s=30.0
-    ),
-    CascadePattern(
-        cause=FailureEvent.PEER_UNREACHABLE, effect=FailureEvent.IDENTITY_TIMEOUT, window_s=30.0
-    ),
-    CascadePattern(
-        cause=FailureEvent.LOCK_TIMEOUT, effect=FailureEvent.DRIVE_CHECK_TIMEOUT, window_s=60.0
-    ),
-    CascadePattern(
-        cause=FailureEvent.LOCK_TIMEOUT, effect=FailureEvent.UPLOAD_FAILED, window_s=60.0
-    ),
-    CascadePattern(
-        cause=FailureEvent.PEER_UNREACHABLE, effect=FailureEvent.DRIVE_CHECK_TIMEOUT, window_s=45.0
-    ),
+    CascadePattern(FailureEvent.PEER_UNREACHABLE, FailureEvent.LOCK_TIMEOUT, 30.0),
+    CascadePattern(FailureEvent.PEER_UNREACHABLE, FailureEvent.IDENTITY_TIMEOUT, 30.0),
+    CascadePattern(FailureEvent.LOCK_TIMEOUT, FailureEvent.DRIVE_CHECK_TIMEOUT, 60.0),
+    CascadePattern(FailureEvent.LOCK_TIMEOUT, FailureEvent.UPLOAD_FAILED, 60.0),
+    CascadePattern(FailureEvent.PEER_UNREACHABLE, FailureEvent.DRIVE_CHECK_TIMEOUT, 45.0),
 )
 
 
 class CascadeDetector:
     """Matches failure events against the cascade patterns."""
 
-    def __init__(self, patterns: tuple[CascadePattern, ...] = PATTERNS) -> None:
-        self._patterns = patterns
+    def __init__(self) -> None:
         self._last: dict[FailureEvent, float] = {}
         self._until: dict[str, float] = {}
 
     def note(self, event: FailureEvent, now: float) -> tuple[str, ...]:
         """Records an event and returns the patterns that it activated."""
         began = []
-        for pattern in self._patterns:
+        for pattern in PATTERNS:
             if pattern.effect is not event:
                 continue
             cause = self._last.get(pattern.cause)
@@ -80,4 +69,4 @@ class CascadeDetector:
         return until is not None and now <= until
 
     def active(self, now: float) -> tuple[str, ...]:
-        return tuple(p.name for p in self._patterns if self.is_active(p.name, now))
+        return tuple(p.name for p in PATTERNS if self.is_active(p.name, now))

@@ -80,7 +80,7 @@ class MemberCondition:
 
 
 class ConditionGroup:
-    """The drives or the peers of one node. With fewer than three members, each is compared only with its own past."""
+    """Scores a node's drives, or its peers, against each other; fewer than three only against their own past."""
 
     def __init__(self) -> None:
         self.members: dict[str, MemberCondition] = {}
@@ -93,7 +93,6 @@ class ConditionGroup:
         return found
 
     def took(self, name: str, seconds: float, now: float) -> None:
-        """Records a measured latency."""
         member = self.member(name)
         member.total += math.log2(max(seconds, FASTEST_S))
         member.count += 1
@@ -124,9 +123,7 @@ class ConditionGroup:
         _evaluate(member)
 
     def notices(self) -> list[str]:
-        """Returns warnings about failing and avoided members. Members that are out of service are reported
-        elsewhere.
-        """
+        """Returns warnings about failing and avoided members, except those that are out of service."""
         notices = []
         for name, member in self.members.items():
             if member.failing:
@@ -156,9 +153,7 @@ def _learn(member: MemberCondition, distance: float) -> None:
     if member.windows <= WARMUP_WINDOWS:
         member.baseline += excess / member.windows
         return
-    member.baseline += BASELINE_WEIGHT * min(
-        max(excess, -1.0), 1.0
-    )  # clamped to limit the effect of outliers
+    member.baseline += BASELINE_WEIGHT * min(max(excess, -1.0), 1.0)  # clamped against outliers
     member.level += LEVEL_WEIGHT * (excess - member.level)
     member.drift = max(0.0, member.drift + min(excess, MAX_DRIFT_PER_WINDOW) - ALLOWANCE)
     member.drift = min(member.drift, 2 * DRIFT_ALARM)  # capped so that the alarm can clear

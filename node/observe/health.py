@@ -67,9 +67,7 @@ class Snapshot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetHealth:
-    """The state of an erasure set. A tolerance is the number of drives it can still lose, or negative without
-    quorum.
-    """
+    """The state of an erasure set. A tolerance is how many drives it can still lose; negative without quorum."""
 
     index: int
     online: int
@@ -106,56 +104,37 @@ def lock_tolerance(snapshot: Snapshot, *, without: Collection[str] = ()) -> int:
     return serving - (len(servers) // 2 + 1)
 
 
-def live(snapshot: Snapshot) -> HealthResult:
-    """Always succeeds, because a restart would fix none of the problems that the other checks report."""
-    return True, {"status": "live", "node": snapshot.me}
-
-
-def ready(snapshot: Snapshot) -> HealthResult:
-    """Checks that this node can serve reads."""
-    reasons = _own_reasons(snapshot) + _read_reasons(snapshot)
-    return not reasons, _details("ready", snapshot, reasons)
-
-
-def ready_write(snapshot: Snapshot) -> HealthResult:
-    """Checks that this node reaches a write quorum of every erasure set and of the lock servers."""
-    reasons = _own_reasons(snapshot) + _write_reasons(snapshot, ())
-    return not reasons, _details("ready", snapshot, reasons)
-
-
-def cluster(snapshot: Snapshot, maintenance: bool) -> HealthResult:
-    """Checks that every erasure set has a write quorum; with `maintenance`, that it would without this node."""
-    without = (snapshot.me,) if maintenance else ()
-    reasons = _bootstrap_reasons(snapshot) + _write_reasons(snapshot, without)
-    return not reasons, _details("healthy", snapshot, reasons, without)
-
-
-def cluster_read(snapshot: Snapshot) -> HealthResult:
-    """Checks that every erasure set has a read quorum."""
-    reasons = _bootstrap_reasons(snapshot) + _read_reasons(snapshot)
-    return not reasons, _details("healthy", snapshot, reasons)
-
-
 class Health:
-    """Serves the health checks, with a new snapshot for each check."""
+    """Evaluates the health checks, each on a new snapshot."""
 
     def __init__(self, snapshot: Callable[[], Snapshot]) -> None:
         self._snapshot = snapshot
 
     def live(self) -> HealthResult:
-        return live(self._snapshot())
+        """Always succeeds, because a restart would fix none of the problems that the other checks report."""
+        return True, {"status": "live", "node": self._snapshot().me}
 
     def ready(self) -> HealthResult:
-        return ready(self._snapshot())
+        """Checks that this node can serve reads."""
+        snapshot = self._snapshot()
+        return _details("ready", snapshot, _own_reasons(snapshot) + _read_reasons(snapshot))
 
     def ready_write(self) -> HealthResult:
-        return ready_write(self._snapshot())
+        """Checks that this node reaches a write quorum of every erasure set and of the lock servers."""
+        snapshot = self._snapshot()
+        return _details("ready", snapshot, _own_reasons(snapshot) + _write_reasons(snapshot, ()))
 
     def cluster(self, maintenance: bool) -> HealthResult:
-        return cluster(self._snapshot(), maintenance)
+        """Checks that every erasure set has a write quorum; with `maintenance`, that it would without this node."""
+        snapshot = self._snapshot()
+        without = (snapshot.me,) if maintenance else ()
+        reasons = _bootstrap_reasons(snapshot) + _write_reasons(snapshot, without)
+        return _details("healthy", snapshot, reasons, without)
 
     def cluster_read(self) -> HealthResult:
-        return cluster_read(self._snapshot())
+        """Checks that every erasure set has a read quorum."""
+        snapshot = self._snapshot()
+        return _details("healthy", snapshot, _bootstrap_reasons(snapshot) + _read_reasons(snapshot))
 
 
 # ---- reasons -------------------------------------------------------------------------------------------
@@ -196,8 +175,8 @@ def _write_reasons(snapshot: Snapshot, without: Collection[str]) -> list[str]:
 
 def _details(
     fine: str, snapshot: Snapshot, reasons: list[str], without: Collection[str] = ()
-) -> dict[str, Any]:
-    return {
+) -> HealthResult:
+    return not reasons, {
         "status": fine if not reasons else f"not {fine}",
         "node": snapshot.me,
         "reasons": reasons,

@@ -19,7 +19,7 @@ from node.runtime.interfaces import Clock
 
 
 class IntervalStats(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The activity in `seconds` from the wall clock time `at_s`. Sent between nodes, so fields are only appended.
+    """Request statistics of the `seconds` from wall clock time `at_s`. Sent between nodes: only append fields.
 
     `answers` and `syncs` are histograms over REQUEST_BOUNDS_S and CALL_BOUNDS_S, each with a final overflow bucket.
     """

@@ -111,8 +111,9 @@ def _hidden_below(value: Any, depth: int) -> Any:
     if depth == 0:
         return "..."
     if isinstance(value, Mapping):
-        return {
-            k: HIDDEN if _names_secret(k) else _hidden_below(v, depth - 1) for k, v in value.items()
+        return {  # JSON requires string keys
+            str(k): HIDDEN if _names_secret(k) else _hidden_below(v, depth - 1)
+            for k, v in value.items()
         }
     if isinstance(value, list | tuple):
         return [_hidden_below(v, depth - 1) for v in value]
@@ -130,16 +131,7 @@ _FIRST_KEYS = ("timestamp", "level", "logger", "event", "node", "request_id")
 def _render(_: Any, __: str, event: Event) -> str:
     ordered = {key: event.pop(key) for key in _FIRST_KEYS if key in event}
     ordered.update(event)
-    return msgspec.json.encode(_plain_keys(ordered)).decode()
-
-
-def _plain_keys(value: Any) -> Any:
-    """Converts all dictionary keys to strings, as JSON requires."""
-    if isinstance(value, dict):
-        return {str(k): _plain_keys(v) for k, v in value.items()}
-    if isinstance(value, list):
-        return [_plain_keys(v) for v in value]
-    return value
+    return msgspec.json.encode(ordered).decode()
 
 
 class _Sink:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
+from itertools import accumulate
 from typing import Generic, TypeVar
 
 from prometheus_client import CollectorRegistry
@@ -60,13 +61,8 @@ class HistogramCell:
 
     def cumulative_counts(self) -> list[tuple[str, float]]:
         """Returns (upper bound, cumulative count) for each bucket, ending with +Inf."""
-        rows, total = [], 0
-        for bound, count in zip(
-            (*map(floatToGoString, self.bounds), "+Inf"), self.counts, strict=True
-        ):
-            total += count
-            rows.append((bound, float(total)))
-        return rows
+        bounds = (*map(floatToGoString, self.bounds), "+Inf")
+        return list(zip(bounds, map(float, accumulate(self.counts)), strict=True))
 
 
 class Family(Collector, Generic[C]):
@@ -74,6 +70,8 @@ class Family(Collector, Generic[C]):
 
     `cell` looks up or creates a series; hot paths cache the result.
     """
+
+    exposition: type[CounterMetricFamily | GaugeMetricFamily | HistogramMetricFamily]
 
     def __init__(
         self,
@@ -109,38 +107,32 @@ class Family(Collector, Generic[C]):
     def cells(self) -> Iterable[tuple[tuple[str, ...], C]]:
         return tuple(self._cells.items())
 
+    def describe(self) -> Iterable[Metric]:
+        yield self.exposition(self.name, self.documentation, labels=self.labels)
+
     def __len__(self) -> int:
         return len(self._cells)
 
 
-class Counters(Family[ValueCell]):
-    """A family of counters. The exposition appends `_total` to the name."""
+class _ValueFamily(Family[ValueCell]):
+    exposition: type[CounterMetricFamily | GaugeMetricFamily]
 
     def _make(self) -> ValueCell:
         return ValueCell()
 
-    def describe(self) -> Iterable[Metric]:
-        yield CounterMetricFamily(self.name, self.documentation, labels=self.labels)
-
     def collect(self) -> Iterable[Metric]:
-        family = CounterMetricFamily(self.name, self.documentation, labels=self.labels)
+        family = self.exposition(self.name, self.documentation, labels=self.labels)
         for values, cell in self.cells():
             family.add_metric(values, cell.value)
         yield family
 
 
-class Gauges(Family[ValueCell]):
-    def _make(self) -> ValueCell:
-        return ValueCell()
+class Counters(_ValueFamily):
+    exposition = CounterMetricFamily  # appends `_total` to the name
 
-    def describe(self) -> Iterable[Metric]:
-        yield GaugeMetricFamily(self.name, self.documentation, labels=self.labels)
 
-    def collect(self) -> Iterable[Metric]:
-        family = GaugeMetricFamily(self.name, self.documentation, labels=self.labels)
-        for values, cell in self.cells():
-            family.add_metric(values, cell.value)
-        yield family
+class Gauges(_ValueFamily):
+    exposition = GaugeMetricFamily
 
 
 class ComputedGauge(Collector):
@@ -171,6 +163,8 @@ class ComputedGauge(Collector):
 
 
 class Histograms(Family[HistogramCell]):
+    exposition = HistogramMetricFamily
+
     def __init__(
         self,
         registry: CollectorRegistry,
@@ -187,9 +181,6 @@ class Histograms(Family[HistogramCell]):
 
     def _make(self) -> HistogramCell:
         return HistogramCell(self._bounds)
-
-    def describe(self) -> Iterable[Metric]:
-        yield HistogramMetricFamily(self.name, self.documentation, labels=self.labels)
 
     def collect(self) -> Iterable[Metric]:
         family = HistogramMetricFamily(self.name, self.documentation, labels=self.labels)

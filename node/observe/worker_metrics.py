@@ -36,7 +36,7 @@ class MetricsReport(msgspec.Struct, array_like=True, frozen=True):
 
 
 class MetricsReporter:
-    """Runs in a worker and computes its reports."""
+    """Computes the metric changes that a worker process sends to the main process."""
 
     def __init__(self, metrics: Metrics) -> None:
         families = [each for each in metrics.families() if each.name not in _MAIN_PROCESS_ONLY]
@@ -70,7 +70,7 @@ class MetricsReporter:
 
 
 class MetricsMerger:
-    """Runs in the main process and adds one worker's reports. Call `forget` when the worker has exited."""
+    """Adds one worker's reports to the main process's metrics. Its gauges must be reset when it exits."""
 
     def __init__(self, metrics: Metrics) -> None:
         self._metrics = metrics

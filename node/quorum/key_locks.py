@@ -129,7 +129,7 @@ class KeyLocks:
         drives = sum(len(member.drives) for member in members)
         reachable = len(members) >= round_.quorum and drives >= view.read_quorum
         if not lost_to_others and not reachable:
-            self._observer.lock_timeout(lock_metric_label(name))
+            self._observer.on_timeout(lock_metric_label(name))
             raise QuorumLost(
                 f"no quorum to lock the key: {len(round_.granted)} lock servers granted, "
                 f"{round_.quorum} needed; {len(states)} drives responded, {view.read_quorum} "

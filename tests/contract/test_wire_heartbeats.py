@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable
 
 from node.cluster.failure_detector import DetectorRules, PeerStatus
 from node.cluster.membership import Membership
-from node.guard.observer import NullObserver
+from node.observe.metrics import Metrics
 from node.rpc.auth import ClusterKeys, IncarnationTable
 from node.rpc.errors import WRONG_SECRET
 from node.rpc.link import Identity
@@ -64,7 +64,7 @@ class Node:
             heartbeats=GrpcHeartbeatSender(),
             links=self.links,
             clock=CLOCK,
-            observer=NullObserver(),
+            observer=Metrics().guard,
             roster=IncarnationTable(),
             rules=RULES,
         )

@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from node.observe import health
 from node.observe.health import Health, SetLayout, Snapshot, set_health
 from node.status.health import snapshot
 
@@ -27,6 +26,10 @@ def snap(down: int = 0, layout: SetLayout = EIGHT, **changes: object) -> Snapsho
     return Snapshot(**(values | changes))  # type: ignore[arg-type]
 
 
+def checks(seen: Snapshot) -> Health:
+    return Health(lambda: seen)
+
+
 @pytest.mark.parametrize(
     ("layout", "down", "reads", "writes", "can_stop"),
     [
@@ -43,12 +46,12 @@ def test_four_nodes(
     layout: SetLayout, down: int, reads: bool, writes: bool, can_stop: bool
 ) -> None:
     seen = snap(down, layout)
-    assert health.ready(seen)[0] is reads
-    assert health.cluster_read(seen)[0] is reads
-    assert health.ready_write(seen)[0] is writes
-    assert health.cluster(seen, False)[0] is writes
-    assert health.cluster(seen, True)[0] is can_stop
-    assert health.live(seen)[0] is True
+    assert checks(seen).ready()[0] is reads
+    assert checks(seen).cluster_read()[0] is reads
+    assert checks(seen).ready_write()[0] is writes
+    assert checks(seen).cluster(False)[0] is writes
+    assert checks(seen).cluster(True)[0] is can_stop
+    assert checks(seen).live()[0] is True
 
 
 def test_tolerances_are_counted_in_drives() -> None:
@@ -62,7 +65,7 @@ def test_tolerances_are_counted_in_drives() -> None:
 def test_failed_drives_count_as_offline() -> None:
     seen = snap(1, offline={(NODES[0], 0): 2, (NODES[1], 0): 2})
     assert set_health(seen)[0].online == 8
-    assert health.ready(seen)[0] and not health.ready_write(seen)[0]
+    assert checks(seen).ready()[0] and not checks(seen).ready_write()[0]
     # Drives of an offline node are not subtracted twice, and a node cannot lose more drives than it has.
     assert set_health(snap(1, offline={(NODES[3], 0): 4}))[0].online == 12
     assert set_health(snap(0, offline={(NODES[3], 0): 9}))[0].online == 12
@@ -72,7 +75,7 @@ def test_one_set_without_quorum_fails_the_check_and_is_named() -> None:
     other = SetLayout(index=1, k=8, drives=dict.fromkeys(NODES, 4))
     offline = {(node, 1): 2 for node in NODES} | {(NODES[0], 1): 3}
     seen = snap(0, sets=(EIGHT, other), offline=offline)
-    fine, details = health.cluster(seen, False)
+    fine, details = checks(seen).cluster(False)
     assert not fine
     assert details["reasons"] == ["set 1 needs 2 more drives for writes"]
     assert [s["online"] for s in details["sets"]] == [16, 7]
@@ -84,9 +87,9 @@ def test_lost_lock_quorum_blocks_writes_despite_drive_quorum() -> None:
     layout = SetLayout(index=0, k=2, drives={"a:1": 2, "b:1": 2})
     seen = Snapshot(me="a:1", nodes=nodes, alive=frozenset(nodes[:2]), sets=(layout,))
     assert set_health(seen)[0].write_tolerance == 1
-    fine, details = health.ready_write(seen)
+    fine, details = checks(seen).ready_write()
     assert not fine and details["reasons"] == ["1 lock servers are missing for a quorum"]
-    assert health.ready(seen)[0]
+    assert checks(seen).ready()[0]
 
 
 @pytest.mark.parametrize(
@@ -103,23 +106,23 @@ def test_lost_lock_quorum_blocks_writes_despite_drive_quorum() -> None:
 )
 def test_not_ready_reason_is_reported(changes: dict[str, object], reason: str) -> None:
     seen = snap(0, **changes)  # type: ignore[arg-type]
-    for answer in (health.ready(seen), health.ready_write(seen)):
+    for answer in (checks(seen).ready(), checks(seen).ready_write()):
         assert not answer[0]
         assert answer[1]["reasons"] == [reason]
-    assert health.live(seen)[0]
+    assert checks(seen).live()[0]
 
 
 def test_maintenance_check_fails_while_another_lock_server_recovers() -> None:
-    assert health.cluster(snap(lock_servers=4), True)[0]
-    assert health.cluster(snap(lock_servers=3), False)[0]
-    fine, details = health.cluster(snap(lock_servers=3), True)
+    assert checks(snap(lock_servers=4)).cluster(True)[0]
+    assert checks(snap(lock_servers=3)).cluster(False)[0]
+    fine, details = checks(snap(lock_servers=3)).cluster(True)
     assert not fine and "1 lock servers are missing for a quorum" in details["reasons"]
 
 
 def test_unready_node_can_report_a_healthy_cluster() -> None:
     seen = snap(0, not_ready_reason="stopping")
-    assert health.cluster(seen, False)[0] and health.cluster_read(seen)[0]
-    assert not health.ready(seen)[0]
+    assert checks(seen).cluster(False)[0] and checks(seen).cluster_read()[0]
+    assert not checks(seen).ready()[0]
 
 
 def test_single_node() -> None:
@@ -137,18 +140,18 @@ def test_single_node() -> None:
             sets=(layout,),
             offline={("n", 0): offline},
         )
-        assert (health.ready(seen)[0], health.ready_write(seen)[0]) == (reads, writes), offline
-        assert not health.cluster(seen, True)[0]
+        assert (checks(seen).ready()[0], checks(seen).ready_write()[0]) == (reads, writes), offline
+        assert not checks(seen).cluster(True)[0]
 
 
 def test_more_failures_never_improve_health() -> None:
     for k, down in itertools.product(range(8, 17), range(4)):
         layout = SetLayout(index=0, k=k, drives=dict.fromkeys(NODES, 4))
         now, later = snap(down, layout), snap(min(down + 1, 3), layout)
-        for check in (health.ready, health.ready_write, health.cluster_read):
-            assert check(now)[0] >= check(later)[0]
+        for check in (Health.ready, Health.ready_write, Health.cluster_read):
+            assert check(checks(now))[0] >= check(checks(later))[0]
         # Write readiness implies read readiness.
-        assert health.ready(now)[0] >= health.ready_write(now)[0]
+        assert checks(now).ready()[0] >= checks(now).ready_write()[0]
 
 
 def test_a_snapshot_without_its_own_node_is_refused() -> None:

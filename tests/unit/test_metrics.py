@@ -13,7 +13,6 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from locks.ports import LockObserver
 from node.drives.gate import DriveState
-from node.guard.observer import Observer
 from node.limits import METRIC_CHILDREN
 from node.observe.metric_types import Counters
 from node.observe.metrics import Metrics
@@ -56,15 +55,8 @@ def samples(metrics: Metrics) -> dict[str, float]:
     return found
 
 
-@pytest.mark.parametrize(
-    ("protocol", "subsystem"),
-    [
-        (Observer, "guard"),
-        (LockObserver, "locks"),
-    ],
-)
-def test_each_subsystem_implements_its_protocol(protocol: type, subsystem: str) -> None:
-    implementation = type(getattr(Metrics(), subsystem))
+def test_lock_metrics_implement_the_lock_observer() -> None:
+    protocol, implementation = LockObserver, type(Metrics().locks)
     methods = {n: f for n, f in vars(protocol).items() if callable(f) and not n.startswith("_")}
     assert methods
     for name, wanted in methods.items():
@@ -323,14 +315,14 @@ def test_cascade_is_counted_once_and_clears_automatically() -> None:
     active = 'holdfast_cascade_active{pattern="peer_unreachable_to_lock_timeout"}'
 
     metrics.guard.peer_state("n4:9002", False, 9.0, 0)  # never online, so not a failure
-    metrics.locks.lock_timeout("iam")
+    metrics.locks.on_timeout("iam")
     assert samples(metrics)[counted] == 0
 
     metrics.guard.peer_state("n4:9002", True, 0.0, 1)
     metrics.guard.peer_state("n4:9002", False, 9.0, 1)
     clock.at += 10
-    metrics.locks.lock_timeout("object")
-    metrics.locks.lock_timeout("object")
+    metrics.locks.on_timeout("object")
+    metrics.locks.on_timeout("object")
     assert (samples(metrics)[counted], samples(metrics)[active]) == (1, 1)
     assert metrics.cascades.active() == ("peer_unreachable_to_lock_timeout",)
     clock.at += 31
@@ -341,7 +333,7 @@ def test_cascade_is_counted_once_and_clears_automatically() -> None:
 def test_uploads_that_fail_after_lock_timeouts_are_a_cascade() -> None:
     clock = ManualClock()
     metrics = Metrics(clock=clock)
-    metrics.locks.lock_timeout("object")
+    metrics.locks.on_timeout("object")
     metrics.requests.request("GetObject", 503, 0.1)
     metrics.requests.request("PutObject", 412, 0.1)
     assert metrics.cascades.active() == ()

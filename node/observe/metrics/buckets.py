@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.metric_types import (
-    Counters,
-    Gauges,
-)
+from node.observe.metric_types import Counters, Gauges
 
 
 class BucketMetrics:
@@ -52,7 +49,7 @@ class BucketMetrics:
 
 
 class DeliveryMetrics:
-    """Records one outbound queue. `kind` is part of the metric names, and `what` begins their help texts."""
+    """Records the backlog and results of a delivery queue. `kind` is in the metric names, `what` in their help."""
 
     def __init__(self, r: CollectorRegistry, kind: str, what: str) -> None:
         self._sent = Counters(

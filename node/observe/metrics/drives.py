@@ -6,13 +6,7 @@ from prometheus_client import CollectorRegistry
 
 from node.observe.cascading_failures import FailureEvent
 from node.observe.failure_prediction import ConditionGroup
-from node.observe.metric_types import (
-    CALL_BOUNDS_S,
-    Counters,
-    Gauges,
-    HistogramCell,
-    Histograms,
-)
+from node.observe.metric_types import CALL_BOUNDS_S, Counters, Gauges, HistogramCell, Histograms
 from node.observe.metrics.failures import CascadeMetrics
 from node.observe.metrics.integrity import IntegrityMetrics
 from node.runtime.interfaces import Clock
@@ -21,7 +15,7 @@ _CHECK_BOUNDS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 1.5, 2.0, 2.5,
 
 
 class DriveMetrics:
-    """Records what the drive gate reports. The label `drive` is the drive's path."""
+    """Records the state, latency and free space of drives. The label `drive` is the drive's path."""
 
     def __init__(
         self,

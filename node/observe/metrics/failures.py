@@ -8,10 +8,7 @@ from prometheus_client import CollectorRegistry
 
 from node.observe.cascading_failures import PATTERNS, CascadeDetector, FailureEvent
 from node.observe.failure_prediction import AvoidanceLevel, ConditionGroup, MemberCondition
-from node.observe.metric_types import (
-    ComputedGauge,
-    Counters,
-)
+from node.observe.metric_types import ComputedGauge, Counters
 from node.runtime.interfaces import Clock
 
 
@@ -44,7 +41,7 @@ class CascadeMetrics:
 
 
 class ConditionMetrics:
-    """Tracks and exports the condition of this node's drives and peers."""
+    """Tracks and exports the health scores and failure predictions of this node's drives and peers."""
 
     def __init__(self, r: CollectorRegistry) -> None:
         self.drives, self.peers = ConditionGroup(), ConditionGroup()

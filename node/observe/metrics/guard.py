@@ -1,4 +1,4 @@
-"""Metrics of guarded calls, circuit breakers and peer heartbeats."""
+"""Metrics of calls (outcome and latency), circuit breaker states and peer heartbeats."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _BREAKER_STATES = ("closed", "half_open", "open")
 
 
 class GuardMetrics:
-    """Implements `node.guard.observer.Observer`."""
+    """Records the outcome and latency of calls, and the circuit breaker states and heartbeats of peers."""
 
     def __init__(
         self,
@@ -65,6 +65,7 @@ class GuardMetrics:
         )
 
     def guard_outcome(self, path: str, name: str, outcome: str, *seconds: float) -> None:
+        """Records the durations of calls with the same outcome."""
         cells = self._cells.get((path, name, outcome))
         if cells is None:
             latency = None if outcome in INSTANT_OUTCOMES else self.seconds.cell(path, name)

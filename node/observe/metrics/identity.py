@@ -5,11 +5,7 @@ from __future__ import annotations
 from prometheus_client import CollectorRegistry
 
 from node.observe.cascading_failures import FailureEvent
-from node.observe.metric_types import (
-    Counters,
-    Gauges,
-    Histograms,
-)
+from node.observe.metric_types import Counters, Gauges, Histograms
 from node.observe.metrics.failures import CascadeMetrics
 
 _READ_BOUNDS_S = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 3.0, 5.0, 7.5, 10.0, 15.0)  # fmt: skip
@@ -17,7 +13,7 @@ _OPERATIONS = ("iam", "config")
 
 
 class IdentityMetrics:
-    """Records what the identity service and the bucket registry report."""
+    """Records the latency of IAM and bucket configuration reads, and how current the loaded identities are."""
 
     def __init__(self, r: CollectorRegistry, cascades: CascadeMetrics) -> None:
         self._cascades = cascades
@@ -51,7 +47,7 @@ class IdentityMetrics:
 
 
 class VaultMetrics:
-    """Records what the Vault client and its token renewer report."""
+    """Records the availability of HashiCorp Vault, the expiry of its token, and failed key requests."""
 
     def __init__(self, r: CollectorRegistry) -> None:
         self._unavailable = Gauges(

@@ -5,14 +5,11 @@ from __future__ import annotations
 from prometheus_client import CollectorRegistry
 
 from node.observe.failure_prediction import ConditionGroup
-from node.observe.metric_types import (
-    Counters,
-    Gauges,
-)
+from node.observe.metric_types import Counters, Gauges
 
 
 class IntegrityMetrics:
-    """Records what the object reader and the scrubber report."""
+    """Counts the corrupt data that reads and scrubs find, and records scrub progress."""
 
     def __init__(self, r: CollectorRegistry, condition: ConditionGroup) -> None:
         self._condition = condition

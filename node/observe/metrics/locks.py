@@ -5,19 +5,14 @@ from __future__ import annotations
 from prometheus_client import CollectorRegistry
 
 from node.observe.cascading_failures import FailureEvent
-from node.observe.metric_types import (
-    CALL_BOUNDS_S,
-    Counters,
-    Gauges,
-    Histograms,
-)
+from node.observe.metric_types import CALL_BOUNDS_S, Counters, Gauges, Histograms
 from node.observe.metrics.failures import CascadeMetrics
 
 LOCK_CLASSES = ("iam", "config", "object", "bucket")
 
 
 class LockMetrics:
-    """Implements `locks.ports.LockObserver`, and exports the state of this node's lock server."""
+    """Records lock waits, retries and timeouts (as a `LockObserver`), and the state of this node's lock server."""
 
     def __init__(self, r: CollectorRegistry, cascades: CascadeMetrics) -> None:
         self._cascades = cascades
@@ -44,10 +39,7 @@ class LockMetrics:
         self._retries.cell(resource_class).value += 1.0
 
     def on_timeout(self, resource_class: str) -> None:
-        self.lock_timeout(resource_class)
-
-    def lock_timeout(self, operation: str) -> None:
-        self._timeouts.cell(operation).value += 1.0
+        self._timeouts.cell(resource_class).value += 1.0
         self._cascades.note(FailureEvent.LOCK_TIMEOUT)
 
     def on_acquired(self, resource_class: str, seconds: float) -> None:

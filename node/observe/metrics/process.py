@@ -6,11 +6,7 @@ from collections.abc import Callable
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.metric_types import (
-    ComputedGauge,
-    Counters,
-    Gauges,
-)
+from node.observe.metric_types import ComputedGauge, Counters, Gauges
 from node.runtime.interfaces import Clock
 
 
@@ -59,7 +55,7 @@ class ProcessMetrics:
 
 
 class AuditMetrics:
-    """Records what the audit log reports."""
+    """Records how many audit log lines were dropped or await delivery."""
 
     def __init__(self, r: CollectorRegistry) -> None:
         self._dropped = Counters(

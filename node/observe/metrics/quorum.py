@@ -6,17 +6,13 @@ from collections.abc import Mapping
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.metric_types import (
-    Counters,
-    Gauges,
-    Histograms,
-)
+from node.observe.metric_types import Counters, Gauges, Histograms
 
 _MARGIN_BOUNDS = (0.0, 1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 7.0, 8.0, 12.0, 16.0)
 
 
 class QuorumMetrics:
-    """Records what quorum reads and writes report. The margin of a write is its number of spare shards."""
+    """Records the failure tolerance of erasure sets, the spare shards (margin) of writes, and peer latency."""
 
     def __init__(self, r: CollectorRegistry) -> None:
         self._margin_wanted: dict[int, int] = {}

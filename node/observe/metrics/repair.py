@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from prometheus_client import CollectorRegistry
 
-from node.observe.metric_types import (
-    Counters,
-    Gauges,
-)
+from node.observe.metric_types import Counters, Gauges
 
 
 class RepairMetrics:
-    """Records what the jobs in `node.repair` report."""
+    """Records the progress of repair, in-doubt write resolution and tombstone collection."""
 
     def __init__(self, r: CollectorRegistry) -> None:
         self._depth = Gauges(r, "holdfast_repair_queue_depth", "Entries in the repair queue.")
