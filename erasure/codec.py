@@ -229,12 +229,7 @@ class _IsaL:
         sources = [_ffi.from_buffer(_ROW, row) for row in source]
         targets = [_ffi.from_buffer(_ROW, row, True) for row in target]
         self._library.ec_encode_data(
-            row_bytes,
-            len(sources),
-            len(targets),
-            tables,
-            sources,
-            targets,
+            row_bytes, len(sources), len(targets), tables, sources, targets
         )
 
 

@@ -40,7 +40,6 @@ class StripeLayout:
 
     @property
     def stripes(self) -> int:
-        """Number of stripes."""
         return -(-self.size_bytes // self.stripe_data_bytes)
 
     @property

@@ -21,7 +21,7 @@ class Clock(Protocol):
 
 
 class LockService(Protocol):
-    """The part of `locks.driver.LockService` that an attempt uses."""
+    """The interface of the lock client (`locks.driver.LockService`) that one attempt to acquire a lock uses."""
 
     @property
     def clock(self) -> Clock: ...
@@ -44,7 +44,7 @@ class LockService(Protocol):
 
 
 class RoundRunner:
-    """Sends the requests of one `Round` and waits up to `attempt_s` for its outcome.
+    """Sends one round of lock requests to the servers, and waits up to `attempt_s` for a quorum of grants.
 
     While queued at the gate server, it repeats the request halfway through each period. That restarts the period
     and keeps its queue position, until `deadline_s`.
@@ -167,7 +167,7 @@ class RoundRunner:
 
 
 class Attempt:
-    """One attempt: a direct round and, if the lock is taken, a queued round."""
+    """One attempt to acquire a lock: a request without waiting and, if the lock is held, a queued one."""
 
     def __init__(
         self,

@@ -104,7 +104,6 @@ class LockIndex:
             self.graph.unmark(grant)
 
     def wanted(self, grant: Grant) -> bool:
-        """Returns whether any of the grant's resources has waiters."""
         for resource in grant.key[1]:
             entry = self.entries.get(resource)
             if entry is not None and entry.line and grant in entry.holders:
@@ -117,7 +116,6 @@ class LockIndex:
         return max((len(line) for line in lines if line), default=0)
 
     def closes_circle(self, owner: Owner, mode: LockMode, resources: tuple[str, ...]) -> bool:
-        """Returns whether queuing this request would deadlock."""
         return self.graph.closes_circle(owner, mode, resources)
 
     def enqueue(self, key: AttemptKey, mode: LockMode, deadline_s: float) -> Waiter:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable
-from types import TracebackType
 from typing import Any, TypeVar
 
 from locks.attempt import Attempt, RoundRunner
@@ -74,12 +73,7 @@ class HeldLock:
     async def __aenter__(self) -> HeldLock:
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_exc: object) -> None:
         self.release()
 
 
@@ -132,7 +126,7 @@ class LockService:
 
         `deadline_s` is an absolute monotonic time. With `wait` false the request is never queued.
         `taken` means that the lock was just found held, so the request queues immediately.
-        `lock_metric_label` labels errors and metrics, and defaults to the first resource's class.
+        `lock_class` labels errors and metrics, and defaults to the first resource's class.
         """
         wanted = resource_set(resources)
         assert wanted, "nothing to lock"

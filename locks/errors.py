@@ -9,7 +9,7 @@ from typing import Protocol
 
 
 class Owner(Protocol):
-    """The fields of `locks.messages.Owner`."""
+    """Identifies the holder of a lock, with the fields of `locks.messages.Owner`."""
 
     @property
     def node(self) -> str: ...

@@ -99,7 +99,7 @@ class Granted(msgspec.Struct, array_like=True, frozen=True, tag=16):
 
 
 class Refused(msgspec.Struct, array_like=True, frozen=True, tag=17):
-    """A refusal. `holder` is one holder, or None if there are only waiters; `age_s` is how long it has held."""
+    """A refused lock request. `holder` is one holder (None if there are only waiters), `age_s` its lock's age."""
 
     reason: RefusalReason
     holder: Owner | None = None
@@ -111,7 +111,7 @@ class Released(msgspec.Struct, array_like=True, frozen=True, tag=18):
 
 
 class Refreshed(msgspec.Struct, array_like=True, frozen=True, tag=19):
-    """`lost`: the resources that the owner no longer holds at this server; `ok` if there are none."""
+    """The response to a Refresh. `lost` lists the resources that the owner no longer holds at this server."""
 
     ok: bool
     lost: tuple[str, ...] = ()
@@ -139,19 +139,7 @@ Reply: TypeAlias = Granted | Refused | Released | Refreshed | Locks
 Message: TypeAlias = Request | Reply
 
 _encoder = msgspec.msgpack.Encoder()
-_decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(
-    Acquire
-    | Release
-    | Refresh
-    | ListLocks
-    | ForceRelease
-    | GetTable
-    | Granted
-    | Refused
-    | Released
-    | Refreshed
-    | Locks
-)
+_decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 
 def encode(message: Message) -> bytes:

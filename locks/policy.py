@@ -7,9 +7,9 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LockPolicy:
-    """`attempt_s` limits one round. A queued request is repeated in time and keeps its position for up to
-    `total_s`, which limits the entire acquire.
+    """The timeouts, retry delays and limits with which a client acquires locks.
 
+    `attempt_s` limits one round and `total_s` the entire acquire, during which a queued request keeps its position.
     `retry_delays_s`: the delay before each retry of an attempt that found the lock taken or timed out. Each varies
     by up to the fraction `jitter`, so that clients that collided do not collide again.
     `gate_share`, `answer_share`: the fraction of a round after which the gate and the other servers refuse a

@@ -75,8 +75,9 @@ _CAUSE_PRIORITY = (
 
 
 class Round:
-    """One round for one owner. The caller reports events, reads `state` and sends to the servers from `to_ask`.
+    """Counts the grants and refusals of one lock request until it has a quorum or cannot get one.
 
+    The caller reports events, reads `state` and sends to the servers from `to_ask`.
     `servers` lists all lock servers in an order that all clients share. See the module docstring for `queued`.
     """
 
@@ -140,7 +141,6 @@ class Round:
         return self._on_failure(server, passable=True)
 
     def on_timeout(self) -> RoundState:
-        """Records that the round timed out."""
         if self.state is RoundState.PENDING:
             self._lose()
         return self.state

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ImportOptions:
-    """How an archive is imported.
+    """The options and permissions for importing bucket settings from an export archive.
 
     `quotas`: the caller may set quotas. `master_keys` are those that exist; `create_key` is None unless the caller may
     create others. `all_locked`: the archive is right if it marks every bucket as locked. `partial`: import the rest if

@@ -21,7 +21,7 @@ _LOCATION, _UNTIL = "cold", "restored"
 
 
 class ColdLocation(msgspec.Struct, frozen=True, array_like=True):
-    """The object `name` in `target` (TARGET/BUCKET). `sums` has the XXH3-64 of each COLD_BLOCK_BYTES of data."""
+    """Where cold data is stored: object `name` in `target` (TARGET/BUCKET). `sums` has each block's XXH3-64."""
 
     target: str
     name: str

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import UTC, datetime
-from email.utils import format_datetime
+from email.utils import formatdate
 
 from node.errors import NoSuchKey, NotModified, PreconditionFailed
 from node.model.objects import Conditions
@@ -42,31 +41,22 @@ def check_read(record: Record, conditions: Conditions) -> None:
     if not conditions:
         return
     modified_s = record.mtime_ns // 1_000_000_000
-    matched = _matches(record, conditions.if_match)
+    unmodified_s, since_s = conditions.if_unmodified_since_s, conditions.if_modified_since_s
     if conditions.if_match:
-        if not matched:
+        if not _matches(record, conditions.if_match):
             raise PreconditionFailed()
-    elif (
-        conditions.if_unmodified_since_s is not None
-        and modified_s > conditions.if_unmodified_since_s
-    ):
+    elif unmodified_s is not None and modified_s > unmodified_s:
         raise PreconditionFailed()
     if conditions.if_none_match:
         if _matches(record, conditions.if_none_match):
             raise _not_modified(record)
-    elif (
-        conditions.if_modified_since_s is not None and modified_s <= conditions.if_modified_since_s
-    ):
+    elif since_s is not None and modified_s <= since_s:
         raise _not_modified(record)
 
 
 def check_write(record: Record | None, conditions: Conditions) -> None:
     """Evaluates a conditional write: If-None-Match (* means create only) and If-Match."""
-    if (
-        conditions.if_none_match
-        and record is not None
-        and _matches(record, conditions.if_none_match)
-    ):
+    if record is not None and _matches(record, conditions.if_none_match):
         raise PreconditionFailed()
     if conditions.if_match:
         if record is None:
@@ -85,9 +75,7 @@ def check_copy_source(record: Record, conditions: Conditions) -> None:
 
 def _not_modified(record: Record) -> NotModified:
     """Returns the error with the headers that a 304 must carry for caches."""
-    modified = format_datetime(
-        datetime.fromtimestamp(record.mtime_ns // 1_000_000_000, UTC), usegmt=True
-    )
+    modified = formatdate(record.mtime_ns // 1_000_000_000, usegmt=True)
     kept = {
         name: record.headers[name.lower()]
         for name in ("Cache-Control", "Expires")

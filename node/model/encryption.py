@@ -6,14 +6,12 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 # Keys in a record's `system` annotations.
-METHOD, WRAPPED, KEY_ID, CONTEXT, KEY_MD5, SEALS = (
-    "sse",
-    "sse-wrapped",
-    "sse-key-id",
-    "sse-context",
-    "sse-key-md5",
-    "sse-parts",
-)
+METHOD = "sse"
+WRAPPED = "sse-wrapped"
+KEY_ID = "sse-key-id"
+CONTEXT = "sse-context"
+KEY_MD5 = "sse-key-md5"
+SEALS = "sse-parts"
 
 DEFAULT_ENCRYPTION = "encryption-default"  # the bucket's setting
 VAULT_PREFIX = "vault/"  # prefix of the ids of master keys in Vault

@@ -21,7 +21,6 @@ class Grant:
 
 @lru_cache(maxsize=4096)
 def parse_grants(text: str, owner_id: str) -> tuple[Grant, ...]:
-    """Parses a stored ACL."""
     if not text:
         return (Grant("FULL_CONTROL", owner_id),)
     if text == _NO_GRANTS:
@@ -30,7 +29,6 @@ def parse_grants(text: str, owner_id: str) -> tuple[Grant, ...]:
 
 
 def serialize_grants(grants: Iterable[Grant], owner_id: str) -> str:
-    """Serializes an ACL for storage."""
     listed = tuple(grants)
     if listed == (Grant("FULL_CONTROL", owner_id),):
         return ""

@@ -112,12 +112,10 @@ OBJECT_LOCK_FIELDS = frozenset(
 
 
 def schema(fields: tuple[str, ...], *, all_versions: bool) -> str:
-    """Returns the column names."""
     return ", ".join((*_BASE, *(_OF_VERSIONS if all_versions else ()), *fields))
 
 
 def row(bucket: str, entry: InventoryEntry, fields: tuple[str, ...], *, all_versions: bool) -> str:
-    """Returns one CSV line."""
     version = entry.version
     values = [bucket, quote(version.key, safe="/")]
     if all_versions:

@@ -168,9 +168,7 @@ def _rule(element: Element) -> Rule:
         date_ns=date_ns,
         expired_markers=expired_markers,
         noncurrent_days=None if old is None else _number(old, "NoncurrentDays"),
-        newest_kept=0
-        if old is None or old.find("{*}NewerNoncurrentVersions") is None
-        else _number(old, "NewerNoncurrentVersions", MAX_NEWER_VERSIONS),
+        newest_kept=_parse_newest_kept(old),
         upload_days=None if uploads is None else _number(uploads, "DaysAfterInitiation"),
         transitions=_transitions(element),
     )
@@ -240,18 +238,21 @@ def _transitions(element: Element) -> tuple[Transition, ...]:
             )
         )
     for each in element.findall("{*}NoncurrentVersionTransition"):
-        kept = each.find("{*}NewerNoncurrentVersions") is not None
         found.append(
             Transition(
                 storage_class=_class(each),
                 days=_number(each, "NoncurrentDays", least=0),
                 is_noncurrent=True,
-                newest_kept=_number(each, "NewerNoncurrentVersions", MAX_NEWER_VERSIONS)
-                if kept
-                else 0,
+                newest_kept=_parse_newest_kept(each),
             )
         )
     return tuple(found)
+
+
+def _parse_newest_kept(element: Element | None) -> int:
+    if element is None or element.find("{*}NewerNoncurrentVersions") is None:
+        return 0
+    return _number(element, "NewerNoncurrentVersions", MAX_NEWER_VERSIONS)
 
 
 def _class(element: Element) -> str:

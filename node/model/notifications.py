@@ -41,7 +41,7 @@ _QUEUE_OF_MINIO = re.compile(rf"arn:(?:minio|rustfs):sqs:[a-z0-9-]*:{_NAME}:webh
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """One QueueConfiguration."""
+    """A notification rule (QueueConfiguration): which events and keys are sent to which webhook."""
 
     rule_id: str
     target: str  # the webhook's name
@@ -96,7 +96,7 @@ class RequestOrigin:
 
 
 class Event(msgspec.Struct, frozen=True, array_like=True):
-    """One message for one target. `order` increases with each write of a key. `record` is a JSON "Records" entry."""
+    """A bucket notification for one webhook. `order` grows with each write of a key; `record` is its JSON."""
 
     target: str
     bucket: str

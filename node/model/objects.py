@@ -24,10 +24,9 @@ class BodyResult(msgspec.Struct, frozen=True, kw_only=True):
 class Body(Protocol):
     """A request's payload, framing already removed. Its decoded size is always known.
 
-    The object layer fills its own stripe buffers from it: `readinto` fills `view` wholly unless the body
-    ends (returns the count); then `digest` is called on the same bytes, in order, in a worker thread,
-    and `finish` once after the last of them. `readinto` and `finish` raise ClientError (IncompleteBody,
-    BadDigest, XAmzContentSHA256Mismatch, …); nothing is committed before `finish` returned.
+    `readinto` fills `view` completely unless the body ends. The object layer then calls `digest` on the same
+    bytes, in order, in a worker thread, and `finish` once at the end. `readinto` and `finish` raise ClientError
+    (such as IncompleteBody or BadDigest). Nothing is committed before `finish` has returned.
     """
 
     size: int
@@ -35,11 +34,9 @@ class Body(Protocol):
     @property
     def checksum(self) -> str:
         """The checksum algorithm that the client chose, or ""."""
-        ...
 
     def want(self, algorithm: str) -> None:
         """Adds a checksum ("" for none) to the result. Must be called before the first read."""
-        ...
 
     async def readinto(self, view: memoryview) -> int: ...
 
@@ -106,11 +103,9 @@ class MemoryCredit(Protocol):
 
     def borrow(self, nbytes: int, recall: Callable[[], None]) -> bool:
         """Returns False if no memory is free. `recall` may be called at any time to request the memory back."""
-        ...
 
     def keep(self, nbytes: int) -> None:
         """Releases all borrowed memory above `nbytes`."""
-        ...
 
 
 class ObjectReader(Protocol):
@@ -127,11 +122,9 @@ class ObjectReader(Protocol):
     @property
     def min_memory_bytes(self) -> int:
         """The minimum memory that the reader holds."""
-        ...
 
     def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         """Yields chunks that are each valid until the next is requested. Without `credit`, read-ahead is unlimited."""
-        ...
 
     async def close(self) -> None: ...
 

@@ -6,6 +6,7 @@ extended.
 
 from __future__ import annotations
 
+from calendar import isleap
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
@@ -101,13 +102,9 @@ class DefaultRetention:
             when += timedelta(days=self.count)
         else:
             year = when.year + self.count
-            leaps = (when.month, when.day) == (2, 29) and not _is_leap(year)
+            leaps = (when.month, when.day) == (2, 29) and not isleap(year)
             when = when.replace(year=year, day=28 if leaps else when.day)
         return int(when.timestamp()) * 1_000_000_000 + rest
-
-
-def _is_leap(year: int) -> bool:
-    return year % 4 == 0 and (year % 100 != 0 or year % 400 == 0)
 
 
 def default_retention(settings: Mapping[str, str]) -> DefaultRetention | None:

@@ -120,7 +120,7 @@ def _rule(element: Element) -> tuple[bool, Rule, bool]:
             "has TARGET in HOLDFAST_REPLICATION_TARGETS"
         )
     choice = element.find("{*}Filter")
-    markers = _status(element, "DeleteMarkerReplication", "Disabled")
+    markers = _status(element, "DeleteMarkerReplication")
     if choice is None:
         about = Filter(prefix=element.findtext("{*}Prefix") or "")
         markers = markers or element.find("{*}DeleteMarkerReplication") is None
@@ -134,10 +134,10 @@ def _rule(element: Element) -> tuple[bool, Rule, bool]:
         about=about,
         priority=_priority(element),
         markers=markers,
-        kms=_status(element, "SourceSelectionCriteria/{*}SseKmsEncryptedObjects", "Disabled"),
-        existing=_status(element, "ExistingObjectReplication", "Disabled"),
+        kms=_status(element, "SourceSelectionCriteria/{*}SseKmsEncryptedObjects"),
+        existing=_status(element, "ExistingObjectReplication"),
     )
-    return _status(element, "", "", "Status"), rule, choice is not None
+    return _status(element), rule, choice is not None
 
 
 def _filter(choice: Element) -> Filter:
@@ -181,7 +181,7 @@ def _refuse_unsupported(element: Element) -> None:
         ("Destination/{*}ReplicationTime", "ReplicationTime"),
         ("Destination/{*}Metrics", "Metrics"),
     ):
-        if _status(element, path, "Disabled"):
+        if _status(element, path):
             raise CodedError("NotImplemented", f"{name} is not implemented")
     for name in ("AccessControlTranslation", "EncryptionConfiguration"):
         if element.find(f"{{*}}Destination/{{*}}{name}") is not None:
@@ -192,11 +192,15 @@ def _refuse_unsupported(element: Element) -> None:
         raise CodedError("NotImplemented", "Only the storage class STANDARD is implemented")
 
 
-def _status(element: Element, path: str, default: str, name: str = "Status") -> bool:
-    """Returns whether the status at `path` is Enabled."""
-    text = child_text(element, f"{path}/{{*}}{name}" if path else name) or default
+def _status(element: Element, path: str = "") -> bool:
+    """Returns whether the Status below `path` (Disabled if absent), or else the rule's own, is Enabled."""
+    text = (
+        (child_text(element, f"{path}/{{*}}Status") or "Disabled")
+        if path
+        else child_text(element, "Status")
+    )
     if text not in ("Enabled", "Disabled"):
-        raise malformed(f"{name} must be Enabled or Disabled")
+        raise malformed("Status must be Enabled or Disabled")
     return text == "Enabled"
 
 
@@ -275,7 +279,7 @@ LOCAL_ONLY = {REPLICATION: NOT_REPLICATED}
 
 @dataclass(frozen=True, slots=True)
 class Replica:
-    """The id and time that a version keeps from its source.
+    """The version id and modification time that a replicated version keeps from its source.
 
     `exact` marks a migrated version: a null version stays null (`version_id` is then its sort key), and the
     bucket's default retention does not apply.

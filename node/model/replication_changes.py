@@ -20,7 +20,10 @@ _CHANGES = "changes"  # key in a record's annotations
 
 @dataclass(frozen=True, slots=True)
 class PendingChanges:
-    """`aspects` are the subresources to replicate. Destinations in `behind` have the data but not these changes."""
+    """The metadata changes of a version that have not been replicated yet.
+
+    `aspects` are the changed subresources. Destinations in `behind` have the data but not these changes.
+    """
 
     count: int = 0
     aspects: frozenset[str] = frozenset()

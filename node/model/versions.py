@@ -67,7 +67,7 @@ def source_id_suffix(source_id: str) -> str:
 
 
 def sort_key_suffix(sort_key: str) -> str:
-    """Returns the mark: the part of a sort key that distinguishes a version from the others of its key."""
+    """Returns the part of a sort key that distinguishes a version from the others of its key."""
     return sort_key[16:48]
 
 
