@@ -34,7 +34,7 @@ _EXP, _LOG = _powers()
 
 
 @lru_cache(maxsize=256)
-def times(factor: int) -> bytes:
+def multiplication_table(factor: int) -> bytes:
     """Returns the bytes.translate table that multiplies by `factor`."""
     if factor == 0:
         return bytes(256)
@@ -62,7 +62,7 @@ def multiply(left: Matrix, right: Matrix) -> Matrix:
         total = bytes(len(right[0]))
         for factor, other in zip(row, right, strict=True):
             if factor:
-                total = add(total, other.translate(times(factor)))
+                total = add(total, other.translate(multiplication_table(factor)))
         product.append(total)
     return tuple(product)
 
@@ -76,8 +76,14 @@ def invert(matrix: Matrix) -> Matrix:
         if pivot is None:
             raise SingularMatrix(f"no pivot in column {column} of {size}")
         rows[column], rows[pivot] = rows[pivot], rows[column]
-        rows[column] = rows[column].translate(times(inverse(rows[column][column])))
+        rows[column] = rows[column].translate(multiplication_table(inverse(rows[column][column])))
         for i in range(size):
             if i != column and rows[i][column]:
-                rows[i] = add(rows[i], rows[column].translate(times(rows[i][column])))
+                rows[i] = add(
+                    rows[i], rows[column].translate(multiplication_table(rows[i][column]))
+                )
     return tuple(row[size:] for row in rows)
+
+
+# Former names, kept for code that imports them.
+times = multiplication_table

@@ -29,12 +29,16 @@ __all__ = [
     "HEADER_BYTES",
     "MAGIC",
     "ShardHeader",
+    "encode_all_inline",
+    "encode_inline",
     "seal",
     "seal_all_inline",
     "seal_inline",
     "verified",
     "verify",
+    "verify_frames",
     "verify_inline",
+    "write_checksum",
 ]
 
 MAGIC = b"HFSHARD1"
@@ -65,8 +69,9 @@ class ShardHeader:
     size_bytes: int
 
     @classmethod
-    def of(cls, layout: StripeLayout, *, data_id: bytes, shard: int, n: int) -> ShardHeader:
-        """Returns the header for one shard of an object with the given layout."""
+    def from_layout(
+        cls, layout: StripeLayout, *, data_id: bytes, shard: int, n: int
+    ) -> ShardHeader:
         return cls(
             data_id=data_id,
             shard=shard,
@@ -79,7 +84,6 @@ class ShardHeader:
 
     @property
     def layout(self) -> StripeLayout:
-        """The stripes and frames of this shard."""
         return StripeLayout(
             size_bytes=self.size_bytes, k=self.k, stripe_data_bytes=self.stripe_data_bytes
         )
@@ -142,8 +146,11 @@ class ShardHeader:
                 f"{layout.full_block_bytes}"
             )
 
+    # Former names, kept for code that calls them.
+    of = from_layout
 
-def seal(frame: memoryview, *, data_id: bytes, shard: int, block: int) -> None:
+
+def write_checksum(frame: memoryview, *, data_id: bytes, shard: int, block: int) -> None:
     """Writes the checksum of a frame's payload into its first CHECKSUM_BYTES, in place.
 
     `frame` is writable, contiguous, CHECKSUM_BYTES longer than the payload. No copy is made.
@@ -156,10 +163,10 @@ def seal(frame: memoryview, *, data_id: bytes, shard: int, block: int) -> None:
 
 def verify(frame: Buffer, *, data_id: bytes, shard: int, block: int) -> bool:
     """Returns whether the frame is intact and is the given block of the given shard. Makes no copy."""
-    return bool(verified({shard: frame}, data_id=data_id, block=block))
+    return bool(verify_frames({shard: frame}, data_id=data_id, block=block))
 
 
-def seal_inline(payload: Buffer, *, data_id: bytes, shard: int) -> bytes:
+def encode_inline(payload: Buffer, *, data_id: bytes, shard: int) -> bytes:
     """Returns the frame (checksum and payload) of an inline shard, which is a single block 0."""
     return xxh3_128_digest(payload, seed=_seed(data_id, shard, 0)) + payload
 
@@ -169,8 +176,8 @@ def verify_inline(frame: Buffer, *, data_id: bytes, shard: int) -> bool:
     return verify(frame, data_id=data_id, shard=shard, block=0)
 
 
-def seal_all_inline(payloads: Iterable[Buffer], *, data_id: bytes) -> list[bytes]:
-    """Applies `seal_inline` to the payloads as shards 0, 1, and so on."""
+def encode_all_inline(payloads: Iterable[Buffer], *, data_id: bytes) -> list[bytes]:
+    """Applies `encode_inline` to the payloads as shards 0, 1, and so on."""
     _check_id(data_id)
     return [
         xxh3_128_digest(payload, xxh3_64_intdigest(_SEED.pack(data_id, shard, 0))) + payload
@@ -178,7 +185,9 @@ def seal_all_inline(payloads: Iterable[Buffer], *, data_id: bytes) -> list[bytes
     ]
 
 
-def verified(frames: Mapping[int, Buffer], *, data_id: bytes, block: int) -> dict[int, memoryview]:
+def verify_frames(
+    frames: Mapping[int, Buffer], *, data_id: bytes, block: int
+) -> dict[int, memoryview]:
     """Returns the payloads of the frames that pass `verify`, by shard. Makes no copy."""
     _check_id(data_id)
     good = {}
@@ -203,3 +212,10 @@ def _check_id(data_id: bytes) -> None:
 
 def _header_checksum(body: bytes) -> bytes:
     return xxh3_64_digest(body)[::-1]
+
+
+# Former names, kept for code that imports them.
+seal = write_checksum
+seal_inline = encode_inline
+seal_all_inline = encode_all_inline
+verified = verify_frames

@@ -71,7 +71,7 @@ def default_parity(nodes: int, drives_per_node_in_set: int) -> int:
     return min(n // 2, max(2 * drives_per_node_in_set, 2))
 
 
-def layout(drives_per_node: Sequence[int]) -> list[list[Slot]]:
+def group_drives(drives_per_node: Sequence[int]) -> list[list[Slot]]:
     """Groups the drives of a cluster into erasure sets.
 
     `drives_per_node[i]` is the number of drives of node i. Every set takes the same number of
@@ -137,12 +137,12 @@ class Tolerance:
         return raw_bytes * self.geometry.k // self.geometry.n
 
 
-def tolerance(nodes: int, drives_per_node: int, parity: int | None = None) -> Tolerance:
+def compute_tolerance(nodes: int, drives_per_node: int, parity: int | None = None) -> Tolerance:
     """Returns the tolerance of `nodes` identical nodes. `parity` is per set, or None for the default.
 
-    Raises GeometryError where `layout` or `Geometry` would.
+    Raises GeometryError where `group_drives` or `Geometry` would.
     """
-    sets = layout([drives_per_node] * nodes)
+    sets = group_drives([drives_per_node] * nodes)
     n = len(sets[0])
     set_nodes = len({node for node, _ in sets[0]})
     per_node = n // set_nodes
@@ -197,3 +197,8 @@ def _node_group(nodes: int) -> int:
 
 def _divisors(number: int) -> list[int]:
     return [d for d in range(1, number + 1) if number % d == 0]
+
+
+# Former names, kept for code that imports them.
+layout = group_drives
+tolerance = compute_tolerance

@@ -25,7 +25,7 @@ _ROTATION_PERSON = b"hf-rotation"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Placement:
-    """The location of one key's shards. Slots are positions in the set, in the order of `layout`."""
+    """The location of one key's shards. Slots are positions in the set, in the order of `group_drives`."""
 
     set_index: int
     rotation: int
@@ -41,13 +41,13 @@ class Placement:
         return shard_of_slot(slot, self.rotation, self.drives_per_node, self.n)
 
 
-def place(
+def place_key(
     cluster_id: bytes, bucket: str, key: str, *, sets: int, nodes_in_set: int, drives_per_node: int
 ) -> Placement:
     """Returns a key's placement. `drives_per_node` is the number of drives that each node has in one set."""
     return Placement(
         set_index=set_of(cluster_id, bucket, key, sets),
-        rotation=rotation(cluster_id, bucket, key, nodes_in_set),
+        rotation=compute_rotation(cluster_id, bucket, key, nodes_in_set),
         drives_per_node=drives_per_node,
         n=nodes_in_set * drives_per_node,
     )
@@ -79,7 +79,7 @@ def set_of(cluster_id: bytes, bucket: str, key: str, sets: int) -> int:
     return _hash(cluster_id, bucket, key, _SET_PERSON) % _positive(sets, "sets")
 
 
-def rotation(cluster_id: bytes, bucket: str, key: str, nodes_in_set: int) -> int:
+def compute_rotation(cluster_id: bytes, bucket: str, key: str, nodes_in_set: int) -> int:
     """Returns the index, within the set, of the node whose first drive holds shard 0."""
     return _hash(cluster_id, bucket, key, _ROTATION_PERSON) % _positive(nodes_in_set, "nodes")
 
@@ -114,3 +114,8 @@ def _positive(count: int, what: str) -> int:
     if count < 1:
         raise GeometryError(f"cannot place a key on {count} {what}")
     return count
+
+
+# Former names, kept for code that imports them.
+place = place_key
+rotation = compute_rotation

@@ -6,8 +6,8 @@ only if a data shard is not selected). Sources much slower than the rest therefo
 come first, then peers: same site before other sites, then by most shards, most data shards and lowest cost. A
 source's cost is any number that grows with its expected latency; only ratios matter.
 
-When shards fail or the read hedges, `replace` selects substitutes in the same order. Within a site it prefers peers
-that are already responding to unused ones, and it tries peers whose shards just failed last.
+When shards fail or the read hedges, `pick_replacements` selects substitutes in the same order. Within a site it
+prefers peers that are already responding to unused ones, and it tries peers whose shards just failed last.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def plan_read(available: Sequence[ShardSource], k: int) -> ReadPlan:
     return ReadPlan(chosen=_choose(distinct, k, k, lambda _node: 0), k=k)
 
 
-def replace(
+def pick_replacements(
     plan: ReadPlan, failed: Collection[int], available: Sequence[ShardSource]
 ) -> tuple[ShardSource, ...]:
     """Returns one substitute source for each chosen shard in `failed` (indexes of failed or late shards).
@@ -132,3 +132,7 @@ def _node_rank(offer: list[ShardSource], k: int) -> tuple[int, int, float, int]:
     data = sum(source.shard < k for source in offer)
     cost = sum(source.cost for source in offer)
     return (-len(offer), -data, cost, min(source.shard for source in offer))
+
+
+# Former names, kept for code that imports them.
+replace = pick_replacements

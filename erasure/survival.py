@@ -1,17 +1,17 @@
-"""Failure tolerance of a cluster with several pools, which is that of its weakest pool."""
+"""Computes how many node and drive failures a cluster of several pools tolerates: as many as its weakest pool."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from erasure.geometry import tolerance
+from erasure.geometry import compute_tolerance
 
 Shape = tuple[int, int, int]  # nodes, drives per node, parity
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Survival:
+class ClusterTolerance:
     """How many nodes, or how many drives of one set, may be offline for reads and for writes."""
 
     read_nodes: int
@@ -19,7 +19,7 @@ class Survival:
     write_nodes: int
     write_drives: int
 
-    def is_less_than(self, other: Survival) -> bool:
+    def is_less_than(self, other: ClusterTolerance) -> bool:
         """Returns whether any of the four tolerances is lower than in `other`."""
         return (
             self.read_nodes < other.read_nodes
@@ -35,10 +35,9 @@ class Survival:
         )
 
 
-def survival(pools: Iterable[Shape]) -> Survival:
-    """Returns the combined tolerance of one or more pools."""
-    every = [tolerance(*pool) for pool in pools]
-    return Survival(
+def combine_tolerances(pools: Iterable[Shape]) -> ClusterTolerance:
+    every = [compute_tolerance(*pool) for pool in pools]
+    return ClusterTolerance(
         read_nodes=min(each.read_nodes_dark for each in every),
         read_drives=min(each.read_drives_dark for each in every),
         write_nodes=min(each.write_nodes_dark for each in every),
@@ -49,3 +48,8 @@ def survival(pools: Iterable[Shape]) -> Survival:
 def _losses(nodes: int, drives: int) -> str:
     some = f"{drives} drive{'s' * (drives != 1)} of a set"
     return f"any {nodes} node{'s' * (nodes > 1)} or {some}" if nodes else f"{some} (but no node)"
+
+
+# Former names, kept for code that imports them.
+survival = combine_tolerances
+Survival = ClusterTolerance

@@ -121,7 +121,7 @@ class RoundRunner:
         self._release(servers)
 
     def _ask(self) -> None:
-        if servers := self.round.to_ask():
+        if servers := self.round.take_targets():
             self._send(servers)
 
     def _send(self, servers: tuple[str, ...]) -> None:

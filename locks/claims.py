@@ -1,4 +1,4 @@
-"""The data structures of a `LockTable`: the holders and waiters of each resource.
+"""Indexes the lock holders and waiters of each resource for one lock server (`LockTable`).
 
 A grant or waiter may cover several resources; it is stored once and referenced from each one's entry. Operations do
 not depend on the number of locks: each node's grants are ordered by expiry (all leases are equally long), so expiry
@@ -41,13 +41,14 @@ class LockIndex:
         entry = self.entries.get(resource)
         return entry.held_by(owner) if entry is not None else None
 
-    def whole(self, grant: Grant) -> bool:
+    def holds_all(self, grant: Grant) -> bool:
         """Returns whether the grant still holds all its resources, none having been force-released."""
         entries = self.entries
         return all(r in entries and grant in entries[r].holders for r in grant.key[1])
 
-    def blocker(self, owner: Owner, mode: LockMode, resources: tuple[str, ...]) -> Grant | None:
-        """Returns the first holder that conflicts with this request."""
+    def find_blocker(
+        self, owner: Owner, mode: LockMode, resources: tuple[str, ...]
+    ) -> Grant | None:
         for resource in resources:
             entry = self.entries.get(resource)
             if entry is not None and (blockers := entry.blockers(owner, mode)):
@@ -90,7 +91,7 @@ class LockIndex:
                     del entries[resource]
         return waited_for
 
-    def take(self, grant: Grant, resource: str) -> None:
+    def remove_resource(self, grant: Grant, resource: str) -> None:
         """Removes one resource from a grant. The caller must promote that resource's waiters."""
         entries = self.entries
         del entries[resource].holders[grant]
@@ -103,20 +104,20 @@ class LockIndex:
         if grant.waited_for:
             self.graph.unmark(grant)
 
-    def wanted(self, grant: Grant) -> bool:
+    def has_waiters(self, grant: Grant) -> bool:
         for resource in grant.key[1]:
             entry = self.entries.get(resource)
             if entry is not None and entry.line and grant in entry.holders:
                 return True
         return False
 
-    def longest_line(self, resources: tuple[str, ...]) -> int:
+    def max_queue_length(self, resources: tuple[str, ...]) -> int:
         entries = self.entries
         lines = (entries[r].line for r in resources if r in entries)
         return max((len(line) for line in lines if line), default=0)
 
-    def closes_circle(self, owner: Owner, mode: LockMode, resources: tuple[str, ...]) -> bool:
-        return self.graph.closes_circle(owner, mode, resources)
+    def would_deadlock(self, owner: Owner, mode: LockMode, resources: tuple[str, ...]) -> bool:
+        return self.graph.would_deadlock(owner, mode, resources)
 
     def enqueue(self, key: AttemptKey, mode: LockMode, deadline_s: float) -> Waiter:
         waiter = Waiter(self._next_ticket, key, mode, deadline_s)
@@ -154,7 +155,7 @@ class LockIndex:
         for resource in waiter.resources:
             self.graph.mark(self.entries[resource])
 
-    def grantable(self, waiter: Waiter) -> bool:
+    def can_grant(self, waiter: Waiter) -> bool:
         """Returns whether the waiter is first in all its queues and conflicts with no holder."""
         for resource in waiter.resources:
             entry = self.entries[resource]
@@ -163,7 +164,7 @@ class LockIndex:
                 return False
         return True
 
-    def overdue(self, now_s: float) -> Waiter | None:
+    def find_overdue_waiter(self, now_s: float) -> Waiter | None:
         """Returns a waiter whose deadline has passed, or None. The caller must dequeue it."""
         while self._deadlines and self._deadlines[0][0] <= now_s:
             waiter = heapq.heappop(self._deadlines)[2]
@@ -174,7 +175,7 @@ class LockIndex:
             heapq.heappush(self._deadlines, (waiter.deadline_s, waiter.ticket, waiter))
         return None
 
-    def expired(self, now_s: float) -> Grant | None:
+    def find_expired_grant(self, now_s: float) -> Grant | None:
         """Returns a grant whose lease has expired, or None. The caller must drop it."""
         for node, grants in list(self._grants.items()):
             if not grants:
@@ -185,12 +186,24 @@ class LockIndex:
                 return first
         return None
 
-    def next_end_s(self) -> float | None:
+    def next_expiry_s(self) -> float | None:
         """Returns the time of the next lease expiry or waiter deadline."""
         times = [next(iter(held.values())).expires_s for held in self._grants.values() if held]
         if self._deadlines:
             times.append(self._deadlines[0][0])
         return min(times, default=None)
+
+    # Former names, kept for code that calls them.
+    whole = holds_all
+    blocker = find_blocker
+    take = remove_resource
+    wanted = has_waiters
+    longest_line = max_queue_length
+    closes_circle = would_deadlock
+    grantable = can_grant
+    overdue = find_overdue_waiter
+    expired = find_expired_grant
+    next_end_s = next_expiry_s
 
 
 # Former names, kept for code that imports them.

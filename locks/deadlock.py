@@ -53,7 +53,7 @@ class WaitGraph:
         else:
             del self.waited_for[grant.owner]
 
-    def closes_circle(self, owner: Owner, mode: LockMode, resources: tuple[str, ...]) -> bool:
+    def would_deadlock(self, owner: Owner, mode: LockMode, resources: tuple[str, ...]) -> bool:
         """Returns whether queuing this request would create a cycle that leads back to `owner`.
 
         The last waiter closes a cycle, so refusing the new request always aborts the youngest.
@@ -87,3 +87,6 @@ class WaitGraph:
                 break
             ahead.append(waiter.owner)
         return ahead
+
+    # Former names, kept for code that calls them.
+    closes_circle = would_deadlock

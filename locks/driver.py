@@ -25,7 +25,7 @@ from locks.messages import (
     resource_set,
 )
 from locks.policy import LockPolicy
-from locks.ports import LockClock, LockObserver, LockRng, LockTransport, bounded_call
+from locks.ports import LockClock, LockObserver, LockRng, LockTransport, call_with_timeout
 from locks.round import LossCause
 
 T = TypeVar("T")
@@ -186,7 +186,7 @@ class LockService:
             self.suspect(server, failed)
             then(server, None if failed else task.result())
 
-        call = bounded_call(self._transport, server, message, timeout_s)
+        call = call_with_timeout(self._transport, server, message, timeout_s)
         self._spawn(call).add_done_callback(answered)
 
     def release_at(self, servers: Iterable[str], message: Release) -> None:

@@ -34,9 +34,13 @@ class LockObserver(Protocol):
     def on_lost(self, resource_class: str) -> None: ...
 
 
-async def bounded_call(
+async def call_with_timeout(
     transport: LockTransport, server: str, message: Request, timeout_s: float
 ) -> Reply:
     """Makes one call with a timeout. The call starts inside the task, so cancelling an unstarted task leaks nothing."""
     async with asyncio.timeout(timeout_s):
         return await transport.call(server, message, timeout_s)
+
+
+# Former names, kept for code that imports them.
+bounded_call = call_with_timeout

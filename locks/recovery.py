@@ -10,7 +10,7 @@ so the server waits for one of these conditions:
   suffice, and two that restart together do not wait for each other). Tables requested within `settle_s` of the
   start are ignored, because a client may still be completing a round that includes a grant from the old process. No
   round may last longer than `settle_s`.
-- All lock servers have new incarnations, so no earlier lock has a quorum (`LockTable.all_fresh`).
+- All lock servers have new incarnations, so no earlier lock has a quorum (`LockTable.skip_recovery`).
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ from locks.round import read_quorum, write_quorum
 
 
 class Recovery:
+    """Tracks which peers have sent their lock tables to a restarted server, and when it may grant again."""
+
     __slots__ = ("_needed", "_peers", "_reported", "_settled_s", "opens_s")
 
     def __init__(
@@ -39,18 +41,23 @@ class Recovery:
         self._peers = peers
         self._reported: set[str] = set()
 
-    def counts(self, asked_s: float) -> bool:
+    def accepts_table(self, asked_s: float) -> bool:
         """Returns whether a table requested at this time is usable. An earlier one may list locks whose holders
         still consider this server offline and would not send it their release.
         """
         return asked_s >= self._settled_s
 
-    def told(self, peer: str) -> None:
+    def record_table(self, peer: str) -> None:
         """Records that a peer has sent its complete table."""
         if peer in self._peers:
             self._reported.add(peer)
 
-    def over(self, now_s: float) -> bool:
+    def is_over(self, now_s: float) -> bool:
         if now_s >= self.opens_s:
             return True
         return len(self._reported) >= self._needed
+
+    # Former names, kept for code that calls them.
+    counts = accepts_table
+    told = record_table
+    over = is_over

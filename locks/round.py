@@ -77,7 +77,7 @@ _CAUSE_PRIORITY = (
 class Round:
     """Counts the grants and refusals of one lock request until it has a quorum or cannot get one.
 
-    The caller reports events, reads `state` and sends to the servers from `to_ask`.
+    The caller reports events, reads `state` and sends to the servers from `take_targets`.
     `servers` lists all lock servers in an order that all clients share. See the module docstring for `queued`.
     """
 
@@ -113,7 +113,7 @@ class Round:
         self._asked = 0
         self._to_release: list[str] = []
 
-    def to_ask(self) -> tuple[str, ...]:
+    def take_targets(self) -> tuple[str, ...]:
         """Returns the servers to send the request to now. Each is returned once."""
         asking = self._to_ask
         if asking:
@@ -230,3 +230,6 @@ class Round:
             for server in self.servers[: self._asked]
             if server not in refusals or refusals[server].reason is RefusalReason.RECOVERING
         ]
+
+    # Former names, kept for code that calls them.
+    to_ask = take_targets

@@ -64,16 +64,16 @@ class LockServer:
             answer(_RELEASED)
             self._deliver(late)
         else:
-            answer(table.tell(now_s))
+            answer(table.export_table(now_s))
 
     def tick(self, now_s: float) -> None:
         self._deliver(self.table.tick(now_s))
 
-    def node_incarnation(self, node: str, incarnation: int, now_s: float) -> None:
-        self._deliver(self.table.node_incarnation(node, incarnation, now_s))
+    def set_incarnation(self, node: str, incarnation: int, now_s: float) -> None:
+        self._deliver(self.table.set_incarnation(node, incarnation, now_s))
 
-    def suspected(self, node: str, is_suspected: bool, now_s: float) -> None:
-        self._deliver(self.table.suspected(node, is_suspected, now_s))
+    def set_suspected(self, node: str, is_suspected: bool, now_s: float) -> None:
+        self._deliver(self.table.set_suspected(node, is_suspected, now_s))
 
     def close(self) -> None:
         """Refuses all queued requests because the server is stopping."""
@@ -86,6 +86,10 @@ class LockServer:
             answer = self._answers.pop(result.ticket, None)
             if answer is not None:
                 answer(result.reply)
+
+    # Former names, kept for code that calls them.
+    node_incarnation = set_incarnation
+    suspected = set_suspected
 
 
 _RELEASED = Released()

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterable
 
 from locks.messages import GetTable, Locks, Reply, Request
-from locks.ports import LockClock, LockTransport, bounded_call
+from locks.ports import LockClock, LockTransport, call_with_timeout
 from locks.server import LockServer
 
 _TIMER_SLACK_S = 0.005  # a timer that fired early would fire again immediately
@@ -39,12 +39,12 @@ class LockServerDriver:
             self._schedule_timer()
         return answers[0] if future is None else future
 
-    def node_incarnation(self, node: str, incarnation: int) -> None:
-        self.server.node_incarnation(node, incarnation, self._clock.monotonic())
+    def set_incarnation(self, node: str, incarnation: int) -> None:
+        self.server.set_incarnation(node, incarnation, self._clock.monotonic())
         self._schedule_timer()
 
-    def suspected(self, node: str, is_suspected: bool) -> None:
-        self.server.suspected(node, is_suspected, self._clock.monotonic())
+    def set_suspected(self, node: str, is_suspected: bool) -> None:
+        self.server.set_suspected(node, is_suspected, self._clock.monotonic())
         self._schedule_timer()
 
     async def recover(
@@ -58,12 +58,14 @@ class LockServerDriver:
         async def ask(peer: str) -> None:
             asked_s = self._clock.monotonic()
             try:
-                reply = await bounded_call(transport, peer, message, every_s)
+                reply = await call_with_timeout(transport, peer, message, every_s)
             except Exception:  # any failure counts as no response, and the peer is asked again
                 return
             if isinstance(reply, Locks):
                 now_s = self._clock.monotonic()
-                table.learn(peer, reply.entries, now_s, asked_s=asked_s, complete=reply.complete)
+                table.adopt_table(
+                    peer, reply.entries, now_s, asked_s=asked_s, complete=reply.complete
+                )
                 self._tick()
 
         while table.recovering:
@@ -99,3 +101,7 @@ class LockServerDriver:
         self._timer_s = max(wake_s, now_s)
         loop = asyncio.get_running_loop()
         self._timer = loop.call_later(self._timer_s - now_s + _TIMER_SLACK_S, self._on_timer)
+
+    # Former names, kept for code that calls them.
+    node_incarnation = set_incarnation
+    suspected = set_suspected

@@ -164,7 +164,7 @@ class LockTable:
         entry = self.claims.entries.get(msg.resource)
         if entry is not None:
             for grant in list(entry.holders):
-                self.claims.take(grant, msg.resource)
+                self.claims.remove_resource(grant, msg.resource)
                 self.broken += 1
             self._promote((msg.resource,), now_s)
         return self._take_results()
@@ -175,10 +175,10 @@ class LockTable:
         """Expires leases and waiters. Returns the outcomes of waiters that have not been returned yet."""
         if self._recovery is not None:
             self._try_open(now_s)
-        while (waiter := self.claims.overdue(now_s)) is not None:
+        while (waiter := self.claims.find_overdue_waiter(now_s)) is not None:
             self._refuse_waiter(waiter, now_s)
             self._promote(waiter.resources, now_s)
-        while (grant := self.claims.expired(now_s)) is not None:
+        while (grant := self.claims.find_expired_grant(now_s)) is not None:
             self._revoke(grant, now_s)
         early = self._released_early
         while early and next(iter(early.values())) <= now_s:
@@ -190,7 +190,7 @@ class LockTable:
         if self._results:
             return float("-inf")
         times = []
-        if (end_s := self.claims.next_end_s()) is not None:
+        if (end_s := self.claims.next_expiry_s()) is not None:
             times.append(end_s)
         if self._recovery is not None:
             times.append(self._recovery.opens_s)
@@ -203,19 +203,19 @@ class LockTable:
         """Whether waiters' outcomes are pending for the next `tick`."""
         return bool(self._results)
 
-    def node_incarnation(self, node: str, incarnation: int, now_s: float) -> list[WaitResult]:
+    def set_incarnation(self, node: str, incarnation: int, now_s: float) -> list[WaitResult]:
         """Records a node's incarnation, and drops the grants and waiters of its older ones."""
         if incarnation > self._incarnations.get(node, -1):
             self._incarnations[node] = incarnation
             self._forget_older(node, incarnation, now_s)
         return self._take_results()
 
-    def suspected(self, node: str, is_suspected: bool, now_s: float) -> list[WaitResult]:
+    def set_suspected(self, node: str, is_suspected: bool, now_s: float) -> list[WaitResult]:
         """Sets whether the node is suspect. Its grants that have waiters are revoked immediately."""
         if is_suspected:
             self._suspected.add(node)
             for grant in self.claims.grants_of(node):
-                if self.claims.wanted(grant):
+                if self.claims.has_waiters(grant):
                     self._revoke(grant, now_s)
         else:
             self._suspected.discard(node)
@@ -223,7 +223,7 @@ class LockTable:
 
     # ---- restart ---------------------------------------------------------------------------------
 
-    def learn(
+    def adopt_table(
         self,
         peer: str,
         entries: Iterable[LockEntry],
@@ -236,7 +236,7 @@ class LockTable:
 
         `asked_s` is when the table was requested (default `now_s`); it may be that old.
         """
-        if self._recovery is None or not self._recovery.counts(
+        if self._recovery is None or not self._recovery.accepts_table(
             now_s if asked_s is None else asked_s
         ):
             return
@@ -249,10 +249,10 @@ class LockTable:
             ):
                 self._adopt(owner, mode, tuple(sorted(set(resources))), now_s)
         if complete:
-            self._recovery.told(peer)
+            self._recovery.record_table(peer)
         self._try_open(now_s)
 
-    def all_fresh(self) -> None:
+    def skip_recovery(self) -> None:
         """Ends recovery because all lock servers have new incarnations, so no earlier lock has a quorum."""
         self._recovery = None
 
@@ -265,7 +265,7 @@ class LockTable:
         """Whether the server was still refusing requests after its restart, as of the last operation."""
         return self._recovery is not None
 
-    def tell(self, now_s: float, *, max_entries: int = 50_000) -> Locks:
+    def export_table(self, now_s: float, *, max_entries: int = 50_000) -> Locks:
         """Returns this server's grants for a peer that has restarted."""
         complete = self.claims.size <= max_entries and self._recovery is None
         return Locks(tuple(self.snapshot(now_s, limit=max_entries)), complete)
@@ -277,7 +277,7 @@ class LockTable:
         every = (_lock_entries(*item, now_s) for item in self.claims.entries.items())
         return list(islice(chain.from_iterable(every), limit))
 
-    def by_name(self, now_s: float, begin: str, *, limit: int) -> list[LockEntry]:
+    def list_by_name(self, now_s: float, begin: str, *, limit: int) -> list[LockEntry]:
         """Like `snapshot`, but in name order from `begin`, with all holders of at most `limit` resources."""
         entries = self.claims.entries
         held = (name for name, entry in entries.items() if name >= begin and entry.holders)
@@ -301,8 +301,8 @@ class LockTable:
         owner, resources = key
         claims = self.claims
         if (mine := claims.find(key)) is not None:
-            if mine.mode is msg.mode and mine.expires_s > now_s and claims.whole(mine):
-                if blocker := claims.blocker(owner, msg.mode, resources):
+            if mine.mode is msg.mode and mine.expires_s > now_s and claims.holds_all(mine):
+                if blocker := claims.find_blocker(owner, msg.mode, resources):
                     # Both were adopted from peers, and only one can have had a quorum. It could be either, so
                     # neither is renewed and neither is dropped.
                     return _held_by(blocker, now_s)
@@ -317,8 +317,8 @@ class LockTable:
         self._revoke_stale_holders(owner, msg.mode, resources, now_s)
         if claims.size + len(resources) > self._max_entries:
             return _FULL
-        blocker = claims.blocker(owner, msg.mode, resources)
-        longest = claims.longest_line(resources)
+        blocker = claims.find_blocker(owner, msg.mode, resources)
+        longest = claims.max_queue_length(resources)
         if blocker is None and not longest:
             self._grant(key, msg.mode, now_s)
             return self._granted
@@ -326,7 +326,7 @@ class LockTable:
             return _held_by(blocker, now_s)
         if longest >= self._max_waiters:
             return _FULL
-        if claims.closes_circle(owner, msg.mode, resources):
+        if claims.would_deadlock(owner, msg.mode, resources):
             return _DEADLOCK
         return Queued(claims.enqueue(key, msg.mode, now_s + msg.deadline_s).ticket)
 
@@ -347,7 +347,7 @@ class LockTable:
             grant = self.claims.held_by(owner, resource)
             if grant is not None:
                 found = True
-                self.claims.take(grant, resource)
+                self.claims.remove_resource(grant, resource)
         if found:
             self._promote(resources, now_s)
         return found
@@ -386,7 +386,7 @@ class LockTable:
     def _refuse_waiter(self, waiter: Waiter, now_s: float, reply: Refused | None = None) -> None:
         if reply is None:
             reply = _held_by(
-                self.claims.blocker(waiter.owner, waiter.mode, waiter.resources), now_s
+                self.claims.find_blocker(waiter.owner, waiter.mode, waiter.resources), now_s
             )
         self.claims.dequeue(waiter)
         self._results.append(WaitResult(waiter.ticket, waiter.owner, waiter.resources, reply))
@@ -405,7 +405,7 @@ class LockTable:
                 suspect = head.owner.node in self._suspected and len(entry.line) > 1
                 if head.deadline_s <= now_s or suspect:
                     self._refuse_waiter(head, now_s)
-                elif self.claims.grantable(head):
+                elif self.claims.can_grant(head):
                     self._admit(head, now_s)
                 else:
                     break
@@ -446,7 +446,7 @@ class LockTable:
             self._promote(waiter.resources, now_s)
 
     def _try_open(self, now_s: float) -> bool:
-        if self._recovery is not None and self._recovery.over(now_s):
+        if self._recovery is not None and self._recovery.is_over(now_s):
             self._recovery = None
         return self._recovery is None
 
@@ -456,6 +456,14 @@ class LockTable:
         late = self._results
         self._results = []
         return late
+
+    # Former names, kept for code that calls them.
+    node_incarnation = set_incarnation
+    suspected = set_suspected
+    learn = adopt_table
+    all_fresh = skip_recovery
+    tell = export_table
+    by_name = list_by_name
 
 
 def _lock_entries(resource: str, entry: Entry, now_s: float) -> Iterator[LockEntry]:

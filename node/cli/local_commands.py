@@ -11,8 +11,8 @@ from typing import Annotated
 import typer
 
 from erasure.errors import ErasureError
-from erasure.geometry import Tolerance, tolerance
-from erasure.sites import SiteLoss, losses, pool_parity
+from erasure.geometry import Tolerance, compute_tolerance
+from erasure.sites import SiteLoss, compute_site_losses, pool_parity
 from node.cli.admin_requests import add_commands
 from node.cli.client import get_status
 from node.cli.declare import commands
@@ -145,9 +145,9 @@ def plan(
         if volumes is not None:
             nodes, drives, places = _topology_of(volumes)
         size = parse_drive_size(drive_size)
-        default = tolerance(nodes, drives, pool_parity(nodes, drives, places))
+        default = compute_tolerance(nodes, drives, pool_parity(nodes, drives, places))
         chosen = [parity] if parity is not None else _parities(default)
-        rows = [tolerance(nodes, drives, m) for m in chosen]
+        rows = [compute_tolerance(nodes, drives, m) for m in chosen]
     except (ErasureError, ValueError) as error:
         raise ConfigError(str(error)) from error
     raw = nodes * drives * size
@@ -170,14 +170,14 @@ def plan(
             f"{format_bytes(row.usable_bytes(raw))} ({row.usable_fraction:.0%})",
             _format_tolerance(row.read_nodes_dark, row.read_spare_drives, row.read_drives_dark),
             _format_tolerance(row.write_nodes_dark, row.write_spare_drives, row.write_drives_dark),
-            *([_worst(losses(row.geometry, drives, places))] if places else []),
+            *([_worst(compute_site_losses(row.geometry, drives, places))] if places else []),
             "default" if m == default.geometry.m else f"HOLDFAST_PARITY={m}",
         )
     plain_console().print(shown)
     chosen_one = default if parity is None else rows[0]
-    for line in _without_sites(losses(chosen_one.geometry, drives, places)):
+    for line in _without_sites(compute_site_losses(chosen_one.geometry, drives, places)):
         typer.echo(line)
-    if not all(loss.writable for loss in losses(default.geometry, drives, places)):
+    if not all(loss.writable for loss in compute_site_losses(default.geometry, drives, places)):
         typer.echo(
             "With three sites of equal size, both reads and writes would tolerate the failure of any one site."
         )

@@ -9,7 +9,7 @@ from rich.console import Console
 
 from erasure.errors import ErasureError
 from erasure.sites import pool_parity
-from erasure.survival import survival
+from erasure.survival import combine_tolerances
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json
 from node.cli.status import format_bytes, format_duration
 from node.cli.terminal_output import borderless_table, plain_console
@@ -58,7 +58,8 @@ def _check_tolerance(pools: list[dict[str, Any]], parity: int | None, *, weaker:
     if listed is None or not holding:
         return  # the node reports the error
     try:
-        now, then = survival(holding), survival((*holding, _topology(listed, parity)))
+        now = combine_tolerances(holding)
+        then = combine_tolerances((*holding, _topology(listed, parity)))
     except ErasureError as error:
         raise typer.BadParameter(str(error)) from error
     if not then.is_less_than(now):

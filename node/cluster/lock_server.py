@@ -66,9 +66,9 @@ class LockServer:
         for peer in self._membership.states():
             # A peer that is still unseen when this server starts granting has been unresponsive longer than a
             # suspect.
-            self._driver.suspected(peer.name, peer.status is not PeerStatus.UP)
+            self._driver.set_suspected(peer.name, peer.status is not PeerStatus.UP)
         if not self._others:
-            self.table.all_fresh()
+            self.table.skip_recovery()
             self._membership.publish(LOCKS_RECOVERING, 0)  # for the nodes of a later pool
             return
         self._membership.publish(LOCKS_RECOVERING, 1)
@@ -111,7 +111,7 @@ class LockServer:
                 ):
                     seen.add(peer)
             if seen.issuperset(self._others):
-                self.table.all_fresh()
+                self.table.skip_recovery()
                 break
             await self._clock.sleep(LOCK_TICK_S)
         self._membership.publish(LOCKS_MET, met)
@@ -124,10 +124,10 @@ class LockServer:
         return zlib.crc32(repr(sorted(known.items())).encode())
 
     def _on_change(self, peer: str, _old: PeerStatus, new: PeerStatus) -> None:
-        self._driver.suspected(peer, new in (PeerStatus.SUSPECT, PeerStatus.DEAD))
+        self._driver.set_suspected(peer, new in (PeerStatus.SUSPECT, PeerStatus.DEAD))
         incarnation = self._membership.state(peer).incarnation
         if new is PeerStatus.UP and incarnation:
-            self._driver.node_incarnation(peer, incarnation)
+            self._driver.set_incarnation(peer, incarnation)
 
 
 class PeerLockTransport:

@@ -10,7 +10,7 @@ from itertools import groupby
 
 import msgspec
 
-from erasure.geometry import Geometry, layout
+from erasure.geometry import Geometry, group_drives
 from erasure.placement import pool_of, set_of
 from erasure.sites import pool_parity
 from node.config.settings import ConfiguredPool, Settings
@@ -158,7 +158,7 @@ def _sets_of(
     pool: Pool, number: int, first_index: int, listed: Mapping[tuple[str, int], str]
 ) -> list[ErasureSet]:
     found = []
-    for row, members in enumerate(layout([pool.drives_per_node] * len(pool.nodes))):
+    for row, members in enumerate(group_drives([pool.drives_per_node] * len(pool.nodes))):
         slots = tuple(
             Slot(
                 node=pool.nodes[node],

@@ -13,7 +13,7 @@ from itertools import groupby
 from typing import Any, Literal, cast
 
 from erasure.errors import ErasureError
-from erasure.geometry import layout
+from erasure.geometry import group_drives
 from erasure.sites import interleave_sites, pool_parity
 from node.config import feature_levels
 from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
@@ -297,7 +297,7 @@ def check_pool(volumes: tuple[Volume, ...], parity: int | None, problems: list[s
         problems.append(f"HOLDFAST_VOLUMES: give every node the same number of drives ({listed})")
         return
     try:
-        sets = layout(counts)
+        sets = group_drives(counts)
     except ErasureError as error:
         problems.append(f"HOLDFAST_VOLUMES: {error}")
         return

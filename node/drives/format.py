@@ -23,7 +23,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from erasure.errors import GeometryError
-from erasure.geometry import Geometry, layout
+from erasure.geometry import Geometry, group_drives
 from node.errors import ConfigError
 from node.limits import MIB
 
@@ -61,7 +61,7 @@ class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """Maps (node, drive index) to (set, slot)."""
         return {
             (self.nodes[node], drive): (number, position)
-            for number, members in enumerate(layout([self.drives_per_node] * len(self.nodes)))
+            for number, members in enumerate(group_drives([self.drives_per_node] * len(self.nodes)))
             for position, (node, drive) in enumerate(members)
         }
 
@@ -221,7 +221,7 @@ def new_pool(
     *, nodes: tuple[str, ...], drives_per_node: int, parity: int, drive_ids: tuple[bytes, ...]
 ) -> Pool:
     """Creates a pool. `drive_ids` is ordered by erasure set."""
-    sets = layout([drives_per_node] * len(nodes))
+    sets = group_drives([drives_per_node] * len(nodes))
     size = len(sets[0])
     rows = [drive_ids[start : start + size] for start in range(0, len(drive_ids), size)]
     return Pool(
@@ -341,7 +341,7 @@ def _check(value: Format) -> None:
 
 
 def _check_pool(pool: Pool) -> None:
-    shape = layout([pool.drives_per_node] * len(pool.nodes))
+    shape = group_drives([pool.drives_per_node] * len(pool.nodes))
     for rows in (pool.sets, pool.generations):
         _require(
             [len(row) for row in rows] == [len(row) for row in shape], "wrong erasure set sizes"

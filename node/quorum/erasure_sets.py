@@ -16,7 +16,7 @@ from typing import TypeVar
 import msgspec
 
 from erasure.geometry import Geometry
-from erasure.placement import rotation, shard_of_slot
+from erasure.placement import compute_rotation, shard_of_slot
 from node.cluster.membership import Membership
 from node.cluster.pools import LEVEL
 from node.cluster.topology import ErasureSet, Topology
@@ -208,7 +208,7 @@ class Cluster:
         return next(node for node in self.nodes if node in alive) == self.me
 
     def rotation(self, view: SetView, bucket: str, key: str) -> int:
-        return rotation(self.cluster_id, bucket, key, len(view.members))
+        return compute_rotation(self.cluster_id, bucket, key, len(view.members))
 
     def view_of_drive(self, drive_id: bytes) -> SetView | None:
         for view in self.views:

@@ -245,7 +245,7 @@ def new_lock_round(reach: Reachability) -> Round:
     """Returns a lock round in which offline lock servers already count as failed."""
     round_ = Round(reach.all_lock_servers, LockMode.WRITE)
     online_members = {member.node for member in reach.lock_servers}
-    for node in round_.to_ask():
+    for node in round_.take_targets():
         if node not in online_members:
             round_.on_error(node)
     return round_

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from erasure.errors import NotEnoughShards
-from erasure.frame import verified
+from erasure.frame import verify_frames
 from erasure.stripe import StripeLayout
 from node.buckets.repair_pause import PauseSwitch
 from node.buckets.throttle import Throttle
@@ -376,7 +376,7 @@ class KeyRepairer:
             view.shard_at(slot, record.rotation): bytes(shard)
             for slot, shard in found.shards().items()
         }
-        whole = verified(good, data_id=part.data_id, block=0)
+        whole = verify_frames(good, data_id=part.data_id, block=0)
         wanted = {slot: view.shard_at(slot, record.rotation) for slot in slots}
         if whole.keys() >= set(wanted.values()):
             return {slot: good[shard] for slot, shard in wanted.items()}

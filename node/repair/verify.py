@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from erasure.frame import verified
+from erasure.frame import verify_frames
 from erasure.stripe import StripeLayout
 from node.errors import QuorumLost
 from node.limits import REPAIR_DEADLINE_S
@@ -40,7 +40,7 @@ async def _check(cluster: Cluster, found: LookupResult, part: Part) -> tuple[set
     if record.inline:
         shard_of = {slot: view.shard_at(slot, record.rotation) for slot in found.holders}
         frames = {shard_of[slot]: data for slot, data in found.shards().items()}
-        good = verified(frames, data_id=part.data_id, block=0)
+        good = verify_frames(frames, data_id=part.data_id, block=0)
         intact = {slot for slot, shard in shard_of.items() if shard in good}
         return intact, set(found.holders - intact)
     layout = StripeLayout(part.size, record.k, part.stripe_bytes)

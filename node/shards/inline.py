@@ -43,7 +43,7 @@ def _joined(found: LookupResult, read_repair: ReadRepair) -> bytes:
         return b""
     shard_at = found.view.shards[record.rotation % found.view.n]
     shards = {shard_at[slot]: data for slot, data in found.shards().items()}
-    good = frame.verified(shards, data_id=record.parts[0].data_id, block=0)
+    good = frame.verify_frames(shards, data_id=record.parts[0].data_id, block=0)
     if len(good) < len(found.holders):
         for slot in found.holders:
             if shard_at[slot] not in good:

@@ -17,7 +17,7 @@ import mmap
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 
-from erasure.frame import verified
+from erasure.frame import verify_frames
 from erasure.stripe import StripeLayout
 from node.errors import HoldfastError
 from node.limits import MAX_SHARD_READER_LAG_S, MIB, SHARD_READER_LAG_S, SLOW_ROW_S
@@ -285,7 +285,9 @@ class ShardedObjectReader:
         try:
             frame = frames.frames[0]
             whole = (
-                {} if frame is None else verified({row: frame}, data_id=part.data_id, block=stripe)
+                {}
+                if frame is None
+                else verify_frames({row: frame}, data_id=part.data_id, block=stripe)
             )
             if row not in whole:
                 self._read_repair(slot, "missing" if frame is None else "rotten")

@@ -381,7 +381,7 @@ def _header(
     files = tuple(
         (
             view.drive_of[row.slot],
-            ShardHeader.of(layout, data_id=data_id, shard=row.shard, n=view.n).encode(),
+            ShardHeader.from_layout(layout, data_id=data_id, shard=row.shard, n=view.n).encode(),
         )
         for row in rows
     )

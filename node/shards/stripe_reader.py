@@ -12,8 +12,8 @@ import asyncio
 from collections.abc import Callable, Container, Iterable
 
 from erasure.errors import NotEnoughShards
-from erasure.frame import verified
-from erasure.plan import ReadPlan, ShardSource, plan_read, replace
+from erasure.frame import verify_frames
+from erasure.plan import ReadPlan, ShardSource, pick_replacements, plan_read
 from erasure.stripe import StripeLayout
 from node.errors import DataCorrupt, HoldfastError, QuorumLost
 from node.limits import MAX_SHARD_READER_LAG_S, SHARD_READER_LAG_S
@@ -172,7 +172,7 @@ class StripeReader:
             for shard, data in zip(stream.shards, frames.frames, strict=True)
             if data is not None and shard not in self._bad
         }
-        whole = verified(came, data_id=self._part.data_id, block=frames.stripe)
+        whole = verify_frames(came, data_id=self._part.data_id, block=frames.stripe)
         good |= whole
         missing = [s for s in stream.shards if s not in came and s not in self._bad]
         corrupt = [s for s in came if s not in whole]
@@ -193,7 +193,7 @@ class StripeReader:
         k = self._record.k
         check_recoverable(self._record, len(self._corrupt))
         kept = tuple(s for s in self._plan.chosen if s.shard not in lost)
-        others = replace(self._plan, lost | self._bad, self._available)
+        others = pick_replacements(self._plan, lost | self._bad, self._available)
         if len(kept) + len(others) < k and self._silent and self._times_again:
             self._bad -= self._silent
             self._silent.clear()

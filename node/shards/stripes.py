@@ -50,7 +50,9 @@ def encode(
         get_codec(k, n).encode(rows[:k], rows[k:])
     for shard in range(n):
         begin = shard * frame_bytes
-        frame.seal(buffer[begin : begin + frame_bytes], data_id=data_id, shard=shard, block=stripe)
+        frame.write_checksum(
+            buffer[begin : begin + frame_bytes], data_id=data_id, shard=shard, block=stripe
+        )
 
 
 def inline_frames(
@@ -64,7 +66,7 @@ def inline_frames(
     rows = [padded[at : at + size] for at in range(0, size * k, size)]
     parity = list(map(bytearray, [size] * (n - k)))
     get_codec(k, n).encode(rows, parity)
-    return frame.seal_all_inline((*rows, *parity), data_id=data_id)
+    return frame.encode_all_inline((*rows, *parity), data_id=data_id)
 
 
 def write_frame(
@@ -72,7 +74,7 @@ def write_frame(
 ) -> None:
     """Writes `payload` and its checksum into the frame `target`."""
     target[CHECKSUM_BYTES:] = payload
-    frame.seal(target, data_id=data_id, shard=shard, block=stripe)
+    frame.write_checksum(target, data_id=data_id, shard=shard, block=stripe)
 
 
 def rebuild(

@@ -177,7 +177,7 @@ class ClusterView:
         found = (
             table.snapshot(now, limit=ADMIN_PAGE)
             if after is None
-            else table.by_name(now, after and after + "\0", limit=ADMIN_PAGE)
+            else table.list_by_name(now, after and after + "\0", limit=ADMIN_PAGE)
         )
         return tuple(
             models.Lock(
@@ -193,7 +193,7 @@ class ClusterView:
     async def release_lock(self, resource: str, *, deadline: float) -> bool:
         """Force-releases a lock. Returns False if this node's lock server does not have it."""
         locks, membership = self._engine().locks, self._node.membership
-        held = locks.table.by_name(self._node.clock.monotonic(), resource, limit=1)
+        held = locks.table.list_by_name(self._node.clock.monotonic(), resource, limit=1)
         if not held or held[0].resource != resource:
             return False
         await locks.ask(ForceRelease(resource))

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from erasure.geometry import tolerance
+from erasure.geometry import compute_tolerance
 from node.cli.client import get_status
 from node.config.settings import Settings, load
 from node.config.volumes import parse_volumes
@@ -119,7 +119,7 @@ def test_disruption_budget_matches_failure_tolerance() -> None:
         (1, 4, None), (2, 4, None), (3, 1, None), (3, 4, None), (4, 1, None), (4, 1, 1), (4, 4, None),
         (4, 4, 3), (4, 4, 4), (6, 4, 1), (6, 4, 2), (16, 4, 1), (18, 4, None), (20, 3, 1), (20, 3, 2),
     ):  # fmt: skip
-        tolerates = tolerance(nodes, drives, parity).write_nodes_dark > 0
+        tolerates = compute_tolerance(nodes, drives, parity).write_nodes_dark > 0
         pool = {"name": "pool0", "nodes": nodes, "drives": drives, "size": "1Ti"}
         documents = render({"pools": [pool], "parity": parity})
         (budget,) = of_kind(documents, "PodDisruptionBudget")

@@ -58,7 +58,7 @@ class Drive:
 
     def open(self, shard_bytes: int) -> None:
         cut = StripeLayout(shard_bytes, 1, MIB)
-        header = ShardHeader.of(cut, data_id=DATA, shard=0, n=2).encode()
+        header = ShardHeader.from_layout(cut, data_id=DATA, shard=0, n=2).encode()
         self.size = cut.shard_file_bytes
         self.content = header + random.Random(shard_bytes).randbytes(self.size - HEADER_BYTES)
         op = drive_ops.StageOpen(DATA, header)
@@ -145,7 +145,7 @@ def test_enospc_removes_the_file_and_eio_condemns_the_drive(drive):
 )
 async def test_drive_process_honours_direct_io_settings(drive, tmp_path, settings, is_direct):
     cut = StripeLayout(2 * MIB, 1, MIB)
-    header = ShardHeader.of(cut, data_id=DATA, shard=0, n=2).encode()
+    header = ShardHeader.from_layout(cut, data_id=DATA, shard=0, n=2).encode()
     async with running_drive(tmp_path / "drive", settings=replace(SETTINGS, **settings)) as world:
         assert await world.ask(drive_ops.StageOpen(DATA, header)) == drive_ops.Done()
         assert await world.ask(drive_ops.StageWrite(DATA, 256, 256, 8192)) == drive_ops.Done()

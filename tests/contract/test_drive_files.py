@@ -212,11 +212,11 @@ async def test_catalog_reads_do_not_wait_for_file_syncs(tmp_path: Path) -> None:
 async def test_a_deep_check_finds_one_flipped_bit_anywhere(tmp_path: Path, size: int) -> None:
     data_id = b"1" * 16
     layout = StripeLayout(size_bytes=size, k=2, stripe_data_bytes=4096)
-    header = frame.ShardHeader.of(layout, data_id=data_id, shard=1, n=4)
+    header = frame.ShardHeader.from_layout(layout, data_id=data_id, shard=1, n=4)
     content = bytearray(header.encode())
     for block in range(layout.stripes):
         one = bytearray(layout.frame_bytes(block))
-        frame.seal(memoryview(one), data_id=data_id, shard=1, block=block)
+        frame.write_checksum(memoryview(one), data_id=data_id, shard=1, block=block)
         content += one
     async with running_drive(tmp_path) as world:
         await world.stage(data_id, bytes(content))

@@ -26,11 +26,11 @@ LAYOUT = StripeLayout(80 * KIB, 2, 16 * KIB)
 
 def shard_file() -> bytes:
     """Returns a shard file with five blocks of 8 KiB."""
-    header = frame.ShardHeader.of(LAYOUT, data_id=DATA, shard=1, n=4).encode()
+    header = frame.ShardHeader.from_layout(LAYOUT, data_id=DATA, shard=1, n=4).encode()
     parts = [header]
     for block in range(LAYOUT.stripes):
         piece = bytearray(LAYOUT.block_bytes(block) + frame.CHECKSUM_BYTES)
-        frame.seal(memoryview(piece), data_id=DATA, shard=1, block=block)
+        frame.write_checksum(memoryview(piece), data_id=DATA, shard=1, block=block)
         parts.append(bytes(piece))
     return b"".join(parts)
 

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
-from erasure.geometry import Geometry, default_parity, layout
+from erasure.geometry import Geometry, default_parity, group_drives
 from node.app.engine import Engine
 from node.cluster.membership import PeerStatus
 from node.cluster.pools import LEVEL
@@ -472,7 +472,7 @@ class InProcessCluster:
         self.weights: tuple[int, ...] = (1, *(0 for _ in self.pools[1:]))
         self.former_weights: tuple[int, ...] | None = None
         self.revision = 0
-        width = len(layout([drives] * self.pools[0])[0])
+        width = len(group_drives([drives] * self.pools[0])[0])
         self.parity = default_parity(self.pools[0], width // self.pools[0])
         self.parity = self.parity if parity is None else parity
         rng = SeededRng(seed)
@@ -521,7 +521,7 @@ class InProcessCluster:
         for pool, count in enumerate(self.pools):
             names = self.names[first_node : first_node + count]
             first_node += count
-            for places in layout([self.drives_per_node] * count):
+            for places in group_drives([self.drives_per_node] * count):
                 sets.append(self._set(len(sets), pool, [(names[node], d) for node, d in places]))
         first = sum(slot.node == sets[0].slots[0].node for slot in sets[0].slots)
         return Topology(

@@ -97,7 +97,7 @@ class Client:
 
         def ask() -> None:
             left_s = max(0.0, ATTEMPT_S - (self.clock() - begun_s)) * 0.9
-            for server in round_.to_ask():
+            for server in round_.take_targets():
                 message = Acquire(resources, round_.mode, owner, left_s, queued)
                 cluster.send(server, message, partial(answered, server))
 
@@ -184,7 +184,7 @@ class Cluster:
         self.names = tuple(self.servers)
         for server in self.servers.values():
             self._boot(server)
-            server.front.table.all_fresh()
+            server.front.table.skip_recovery()
             self._tick(server)
         self.clients = [Client(self, f"c{number}") for number in range(clients)]
         for client in self.clients:
@@ -258,7 +258,9 @@ class Cluster:
         def on_reply(peer: str, reply: Reply) -> None:
             now_s = server.clock(self.now_s)
             if isinstance(reply, Locks):
-                table.learn(peer, reply.entries, now_s, asked_s=asked_s, complete=reply.complete)
+                table.adopt_table(
+                    peer, reply.entries, now_s, asked_s=asked_s, complete=reply.complete
+                )
 
         for peer in self.names:
             if peer != server.name:

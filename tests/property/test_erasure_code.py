@@ -9,8 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from erasure.codec import Backend, Codec, backend_name, generator_matrix, get_codec
-from erasure.frame import CHECKSUM_BYTES, ShardHeader, seal, verify
-from erasure.plan import ShardSource, plan_read, replace
+from erasure.frame import CHECKSUM_BYTES, ShardHeader, verify, write_checksum
+from erasure.plan import ShardSource, pick_replacements, plan_read
 from erasure.stripe import HEADER_BYTES, StripeLayout
 
 DATA_ID = bytes(range(16))
@@ -74,7 +74,9 @@ class Stored(NamedTuple):
 def store(content: bytes, k: int, n: int, stripe_data_bytes: int) -> Stored:
     """Encodes an object into n shard files, as a PUT does."""
     layout = StripeLayout(len(content), k, stripe_data_bytes)
-    headers = [ShardHeader.of(layout, data_id=DATA_ID, shard=shard, n=n) for shard in range(n)]
+    headers = [
+        ShardHeader.from_layout(layout, data_id=DATA_ID, shard=shard, n=n) for shard in range(n)
+    ]
     files = [bytearray(header.encode()) for header in headers]
     for stripe in range(layout.stripes):
         frame_bytes = layout.frame_bytes(stripe)
@@ -88,7 +90,7 @@ def store(content: bytes, k: int, n: int, stripe_data_bytes: int) -> Stored:
         payloads = [frame[CHECKSUM_BYTES:] for frame in frames]
         get_codec(k, n).encode(payloads[:k], payloads[k:])
         for shard, frame in enumerate(frames):
-            seal(frame, data_id=DATA_ID, shard=shard, block=stripe)
+            write_checksum(frame, data_id=DATA_ID, shard=shard, block=stripe)
             assert len(files[shard]) == layout.frame_offset(stripe)
             files[shard] += frame
     return Stored(layout, n, content, files)
@@ -168,7 +170,7 @@ def test_plans_choose_k_distinct_and_replace_the_failed(
     assert len(set(plan.shards)) == k
     assert set(plan.shards) <= set(up)
     failed = data.draw(st.sets(st.sampled_from(plan.shards)))
-    spare = {source.shard for source in replace(plan, failed, available)}
+    spare = {source.shard for source in pick_replacements(plan, failed, available)}
     assert len(spare) == min(len(failed), len(up) - k)
     assert not spare & set(plan.shards)
     assert plan_read(list(reversed(available)), k) == plan, "the order of answers does not matter"

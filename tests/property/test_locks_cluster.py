@@ -57,7 +57,7 @@ def test_without_faults_no_grant_outlives_its_lock(seed: int) -> None:
 def test_checker_detects_a_disabled_rule(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """With either rule switched off, some seed must produce two holders."""
     if fault == "no recovery":
-        monkeypatch.setattr("locks.recovery.Recovery.over", lambda self, now_s: True)
+        monkeypatch.setattr("locks.recovery.Recovery.is_over", lambda self, now_s: True)
     else:
         monkeypatch.setattr(
             "locks.round.quorum_of",
@@ -87,11 +87,11 @@ def test_a_restarted_server_waits_for_rounds_that_began_before(
 
     old, left, right = (LockTable(0.0, 1, settle_s=settle_s) for _ in range(3))
     for server in (old, left, right):
-        server.all_fresh()
+        server.skip_recovery()
     wins = {first: [granted(old, first, 0.1)], second: []}
     new = LockTable(0.2, 2, peers=("left", "right"), settle_s=settle_s)
     for name, peer in (("left", left), ("right", right)):
-        new.learn(name, peer.tell(0.3).entries, 0.3, asked_s=0.3)
+        new.adopt_table(name, peer.export_table(0.3).entries, 0.3, asked_s=0.3)
     wins[second] = [granted(new, second, 0.4), granted(left, second, 0.4)]
     wins[first].append(granted(right, first, 0.5))
     assert all(sum(grants) >= write_quorum(3) for grants in wins.values()) is both_win

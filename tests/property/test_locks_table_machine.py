@@ -34,7 +34,7 @@ class TableMachine(RuleBasedStateMachine):
         super().__init__()
         self.now_s = 0.0
         self.table = LockTable(0.0, 1, max_waiters=_MAX_WAITERS, max_entries=_MAX_ENTRIES)
-        self.table.all_fresh()
+        self.table.skip_recovery()
         self.incarnations = {"n1": 1, "n2": 1, "n3": 1}
         self.attempts: list[Acquire] = []
         self.in_line: dict[int, Acquire] = {}
@@ -114,7 +114,7 @@ class TableMachine(RuleBasedStateMachine):
     def restart(self, node: str) -> None:
         self.incarnations[node] += 1
         incarnation = self.incarnations[node]
-        self._late(self.table.node_incarnation(node, incarnation, self.now_s))
+        self._late(self.table.set_incarnation(node, incarnation, self.now_s))
         assert not any(
             e.owner.node == node and e.owner.incarnation < incarnation
             for e in self.table.snapshot(self.now_s)
@@ -122,7 +122,7 @@ class TableMachine(RuleBasedStateMachine):
 
     @rule(node=_NODES, suspected=st.booleans())
     def suspicion(self, node: str, suspected: bool) -> None:
-        self._late_in_any_order(self.table.suspected(node, suspected, self.now_s))
+        self._late_in_any_order(self.table.set_suspected(node, suspected, self.now_s))
 
     def _late_in_any_order(self, late: list[WaitResult]) -> None:
         for result in late:
@@ -143,7 +143,7 @@ class TableMachine(RuleBasedStateMachine):
     def no_grantable_request_waits(self) -> None:
         for entry in self.table.claims.entries.values():
             if entry.line:
-                assert not self.table.claims.grantable(next(iter(entry.line)))
+                assert not self.table.claims.can_grant(next(iter(entry.line)))
 
     @invariant()
     def indexes_agree(self) -> None:
@@ -186,7 +186,7 @@ TestTableMachine = TableMachine.TestCase
 
 def test_refusal_names_the_holder_and_its_age() -> None:
     table = LockTable(0.0, 1)
-    table.all_fresh()
+    table.skip_recovery()
     table.acquire(Acquire(("object:a",), LockMode.WRITE, Owner("n1", 1, 1), 1.0), 0.0)
     reply = table.acquire(Acquire(("object:a",), LockMode.READ, Owner("n2", 1, 1), 1.0), 2.0)
     assert isinstance(reply, Refused)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from textwrap import dedent
 
-from erasure.geometry import Tolerance, tolerance
+from erasure.geometry import Tolerance, compute_tolerance
 from node.config.options import OPTIONS
 from node.config.settings import InvalidConfig, build
 from node.config.sources import resolve
@@ -111,7 +111,7 @@ def settings_rows() -> list[str]:
 
 def geometry_rows() -> list[str]:
     """A row for each of GEOMETRIES, by erasure.geometry.tolerance."""
-    return [_geometry_row(tolerance(*shape), shape[2]) for shape in GEOMETRIES]
+    return [_geometry_row(compute_tolerance(*shape), shape[2]) for shape in GEOMETRIES]
 
 
 def _geometry_row(found: Tolerance, parity: int | None) -> str:

@@ -56,7 +56,7 @@ class LockCluster:
         self.drivers: dict[str, LockServerDriver] = {}
         for name in self.names:
             self.restart(name, 1)
-            self.drivers[name].server.table.all_fresh()
+            self.drivers[name].server.table.skip_recovery()
 
     def restart(self, name: str, incarnation: int) -> None:
         peers = [peer for peer in self.names if peer != name]

@@ -60,7 +60,7 @@ class LockReplayer:
         return ["recovering"]
 
     def _fresh(self, now_s: float, words: list[str], named: dict[str, str]) -> list[str]:
-        self._table.all_fresh()
+        self._table.skip_recovery()
         return ["open"]
 
     def _acquire(self, now_s: float, words: list[str], named: dict[str, str]) -> list[str]:
@@ -90,18 +90,18 @@ class LockReplayer:
 
     def _incarnation(self, now_s: float, words: list[str], named: dict[str, str]) -> list[str]:
         node, _, incarnation = words[0].partition("#")
-        return [_late(late) for late in self._table.node_incarnation(node, int(incarnation), now_s)]
+        return [_late(late) for late in self._table.set_incarnation(node, int(incarnation), now_s)]
 
     def _suspect(self, now_s: float, words: list[str], named: dict[str, str]) -> list[str]:
-        return [_late(late) for late in self._table.suspected(words[0], True, now_s)]
+        return [_late(late) for late in self._table.set_suspected(words[0], True, now_s)]
 
     def _unsuspect(self, now_s: float, words: list[str], named: dict[str, str]) -> list[str]:
-        return [_late(late) for late in self._table.suspected(words[0], False, now_s)]
+        return [_late(late) for late in self._table.set_suspected(words[0], False, now_s)]
 
     def _learn(self, now_s: float, words: list[str], named: dict[str, str]) -> list[str]:
         entries = [LockEntry(r, LockMode.WRITE, _owner(words[1]), 0.0) for r in words[2:]]
         complete = named.get("complete", "yes") == "yes"
-        self._table.learn(words[0], entries, now_s, complete=complete)
+        self._table.adopt_table(words[0], entries, now_s, complete=complete)
         return ["still recovering" if self._table.recovering else "open"]
 
     def _list(self, now_s: float, words: list[str], named: dict[str, str]) -> list[str]:

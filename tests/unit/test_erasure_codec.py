@@ -12,7 +12,7 @@ import pytest
 from erasure import codec as module
 from erasure.codec import Backend, Codec, backend_name, generator_matrix, get_codec
 from erasure.errors import BackendUnavailable, GeometryError, NotEnoughShards, RowsError
-from erasure.field import SingularMatrix, add, invert, multiply, times
+from erasure.field import SingularMatrix, add, invert, multiplication_table, multiply
 
 BACKENDS = sorted({Backend.ZFEC, Backend(backend_name())})
 
@@ -186,10 +186,10 @@ def test_encoding_releases_the_interpreter_lock(backend: str) -> None:
 
 
 def test_field_agrees_with_the_polynomial() -> None:
-    assert times(2)[0x80] == 0x1D
-    assert times(7)[5] == 0b11011
-    assert times(0) == bytes(256)
-    assert times(1) == bytes(range(256))
+    assert multiplication_table(2)[0x80] == 0x1D
+    assert multiplication_table(7)[5] == 0b11011
+    assert multiplication_table(0) == bytes(256)
+    assert multiplication_table(1) == bytes(range(256))
     assert add(b"\x0f\xf0", b"\xff\xff") == b"\xf0\x0f"
 
 

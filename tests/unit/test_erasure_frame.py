@@ -8,21 +8,21 @@ from erasure.frame import (
     CHECKSUM_BYTES,
     HEADER_BYTES,
     ShardHeader,
-    seal,
-    seal_inline,
+    encode_inline,
     verify,
     verify_inline,
+    write_checksum,
 )
 from erasure.stripe import StripeLayout
 
 DATA_ID = bytes(range(16))
 LAYOUT = StripeLayout(10_000_000, 12, 1 << 20)
-HEADER = ShardHeader.of(LAYOUT, data_id=DATA_ID, shard=13, n=16)
+HEADER = ShardHeader.from_layout(LAYOUT, data_id=DATA_ID, shard=13, n=16)
 
 
 def sealed(payload: bytes, *, shard: int = 3, block: int = 7) -> bytearray:
     frame = bytearray(CHECKSUM_BYTES) + payload
-    seal(memoryview(frame), data_id=DATA_ID, shard=shard, block=block)
+    write_checksum(memoryview(frame), data_id=DATA_ID, shard=shard, block=block)
     return frame
 
 
@@ -107,7 +107,7 @@ def test_a_torn_or_zeroed_frame_is_found() -> None:
 
 
 def test_inline_is_the_same_frame_as_block_0() -> None:
-    inline = seal_inline(memoryview(b"payload"), data_id=DATA_ID, shard=3)
+    inline = encode_inline(memoryview(b"payload"), data_id=DATA_ID, shard=3)
     assert inline == sealed(b"payload", block=0)
     assert verify_inline(inline, data_id=DATA_ID, shard=3)
     assert not verify_inline(inline, data_id=DATA_ID, shard=2)
@@ -116,6 +116,6 @@ def test_inline_is_the_same_frame_as_block_0() -> None:
 
 def test_seal_rejects_invalid_input() -> None:
     with pytest.raises(FrameError, match="too short"):
-        seal(memoryview(bytearray(15)), data_id=DATA_ID, shard=0, block=0)
+        write_checksum(memoryview(bytearray(15)), data_id=DATA_ID, shard=0, block=0)
     with pytest.raises(FrameError, match="15 bytes"):
-        seal_inline(b"", data_id=DATA_ID[1:], shard=0)
+        encode_inline(b"", data_id=DATA_ID[1:], shard=0)

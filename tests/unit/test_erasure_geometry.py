@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 
 from erasure.errors import ErasureError, GeometryError
-from erasure.geometry import Geometry, Tolerance, default_parity, layout, tolerance
+from erasure.geometry import Geometry, Tolerance, compute_tolerance, default_parity, group_drives
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,7 @@ def test_default_parity(nodes: int, drives: int, parity: int) -> None:
 def test_default_parity_tolerates_node_failures_from_four_nodes_on() -> None:
     for nodes in range(4, 17):
         for drives in range(1, 16 // nodes + 1):
-            figures = tolerance(nodes, drives)
+            figures = compute_tolerance(nodes, drives)
             assert figures.read_nodes_dark >= 2
             assert figures.write_nodes_dark >= 1
             spare = figures.write_drives_dark - drives
@@ -69,15 +69,15 @@ def test_default_parity_tolerates_node_failures_from_four_nodes_on() -> None:
 
 
 def test_four_nodes_of_four_are_one_set() -> None:
-    assert layout([4] * 4) == [[(node, drive) for node in range(4) for drive in range(4)]]
+    assert group_drives([4] * 4) == [[(node, drive) for node in range(4) for drive in range(4)]]
 
 
 def test_one_node_of_four_is_one_set() -> None:
-    assert layout([4]) == [[(0, drive) for drive in range(4)]]
+    assert group_drives([4]) == [[(0, drive) for drive in range(4)]]
 
 
 def test_eight_nodes_of_four_are_two_sets_interleaved() -> None:
-    assert layout([4] * 8) == [
+    assert group_drives([4] * 8) == [
         [(node, drive) for node in range(8) for drive in pair] for pair in ((0, 1), (2, 3))
     ]
 
@@ -87,14 +87,14 @@ def test_eight_nodes_of_four_are_two_sets_interleaved() -> None:
     [(3, 8, 2, 12), (5, 4, 2, 10), (1, 20, 2, 10), (32, 4, 8, 16), (18, 2, 4, 9), (1, 1, 1, 1)],
 )
 def test_set_sizes(nodes: int, drives: int, sets: int, set_drives: int) -> None:
-    shape = layout([drives] * nodes)
+    shape = group_drives([drives] * nodes)
     assert [len(drives_of_set) for drives_of_set in shape] == [set_drives] * sets
 
 
 def test_every_drive_is_in_one_set_and_nodes_share_evenly() -> None:
     for nodes in (*range(1, 17), 18, 20, 24, 32, 48):
         for drives in range(1, 13):
-            shape = layout([drives] * nodes)
+            shape = group_drives([drives] * nodes)
             slots = [slot for drives_of_set in shape for slot in drives_of_set]
             assert sorted(slots) == [(i, j) for i in range(nodes) for j in range(drives)]
             for drives_of_set in shape:
@@ -116,7 +116,7 @@ def test_every_drive_is_in_one_set_and_nodes_share_evenly() -> None:
 )
 def test_uneven_clusters_are_refused_with_advice(drives: list[int], advice: str) -> None:
     with pytest.raises(GeometryError, match=advice):
-        layout(drives)
+        group_drives(drives)
 
 
 def figures(t: Tolerance) -> tuple[int, int, int, int]:
@@ -142,7 +142,7 @@ def test_tolerance(
     fraction: float,
     expected: tuple[int, int, int, int],
 ) -> None:
-    result = tolerance(nodes, drives, parity)
+    result = compute_tolerance(nodes, drives, parity)
     assert result.usable_fraction == fraction
     assert figures(result) == expected
     assert result.usable_bytes(16 << 40) == int((16 << 40) * fraction)
@@ -150,4 +150,4 @@ def test_tolerance(
 
 def test_tolerance_refuses_too_much_parity() -> None:
     with pytest.raises(GeometryError, match="at most 8"):
-        tolerance(4, 4, 9)
+        compute_tolerance(4, 4, 9)

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from erasure.codec import Backend, Codec, backend_name
-from erasure.frame import ShardHeader, seal, seal_inline, verify, verify_inline
-from erasure.placement import pool_of, rotation, set_of
+from erasure.frame import ShardHeader, encode_inline, verify, verify_inline, write_checksum
+from erasure.placement import compute_rotation, pool_of, set_of
 from erasure.stripe import StripeLayout
 
 GOLDEN = Path(__file__).parent.parent / "golden" / "erasure"
@@ -46,16 +46,16 @@ def test_golden_frame_and_header() -> None:
     golden = load("frame.json")
     data_id, shard = bytes.fromhex(golden["data_id"]), golden["shard"]
     layout = StripeLayout(golden["size_bytes"], golden["k"], golden["stripe_data_bytes"])
-    header = ShardHeader.of(layout, data_id=data_id, shard=shard, n=golden["n"])
+    header = ShardHeader.from_layout(layout, data_id=data_id, shard=shard, n=golden["n"])
     assert header.encode().hex() == golden["header"]
     assert ShardHeader.decode(bytes.fromhex(golden["header"])) == header
 
     payload = bytes.fromhex(golden["payload"])
     frame = bytearray(16) + payload
-    seal(memoryview(frame), data_id=data_id, shard=shard, block=golden["block"])
+    write_checksum(memoryview(frame), data_id=data_id, shard=shard, block=golden["block"])
     assert frame.hex() == golden["frame"]
     assert verify(frame, data_id=data_id, shard=shard, block=golden["block"])
-    inline = seal_inline(payload, data_id=data_id, shard=shard)
+    inline = encode_inline(payload, data_id=data_id, shard=shard)
     assert inline.hex() == golden["inline"]
     assert verify_inline(inline, data_id=data_id, shard=shard)
 
@@ -65,6 +65,8 @@ def test_golden_placement() -> None:
     cluster_id = bytes.fromhex(golden["cluster_id"])
     for row in golden["placements"]:
         assert set_of(cluster_id, row["bucket"], row["key"], row["sets"]) == row["set"]
-        assert rotation(cluster_id, row["bucket"], row["key"], row["nodes"]) == row["rotation"]
+        assert (
+            compute_rotation(cluster_id, row["bucket"], row["key"], row["nodes"]) == row["rotation"]
+        )
     for row in golden["pools"]:
         assert pool_of(cluster_id, row["bucket"], row["key"], row["weights"]) == row["pool"]

@@ -5,12 +5,12 @@ from collections import Counter
 import pytest
 
 from erasure.errors import GeometryError
-from erasure.geometry import layout
+from erasure.geometry import group_drives
 from erasure.placement import (
     Placement,
-    place,
+    compute_rotation,
+    place_key,
     pool_of,
-    rotation,
     set_of,
     shard_of_slot,
     slot_of_shard,
@@ -20,7 +20,7 @@ CLUSTER = bytes(range(16))
 
 
 def test_rotation_by_whole_nodes() -> None:
-    slots = layout([4] * 4)[0]
+    slots = group_drives([4] * 4)[0]
     for turned in range(4):
         first = slots[slot_of_shard(0, turned, 4, 16)]
         assert first == (turned, 0), "shard 0 is on the first drive of the node of the rotation"
@@ -40,10 +40,10 @@ def test_slot_and_shard_are_inverse() -> None:
 
 
 def test_place_combines_set_and_rotation() -> None:
-    placement = place(CLUSTER, "b", "k", sets=7, nodes_in_set=8, drives_per_node=2)
+    placement = place_key(CLUSTER, "b", "k", sets=7, nodes_in_set=8, drives_per_node=2)
     assert placement == Placement(
         set_index=set_of(CLUSTER, "b", "k", 7),
-        rotation=rotation(CLUSTER, "b", "k", 8),
+        rotation=compute_rotation(CLUSTER, "b", "k", 8),
         drives_per_node=2,
         n=16,
     )
@@ -52,7 +52,7 @@ def test_place_combines_set_and_rotation() -> None:
 
 def test_keys_spread_evenly_and_set_and_rotation_are_independent() -> None:
     keys = [f"prefix/{i:06d}" for i in range(8000)]
-    both = Counter((set_of(CLUSTER, "b", k, 4), rotation(CLUSTER, "b", k, 4)) for k in keys)
+    both = Counter((set_of(CLUSTER, "b", k, 4), compute_rotation(CLUSTER, "b", k, 4)) for k in keys)
     assert len(both) == 16
     assert min(both.values()) > 400
     assert max(both.values()) < 600
@@ -65,7 +65,7 @@ def test_the_hash_depends_on_cluster_bucket_and_key() -> None:
         set_of(CLUSTER, "ab", "/c", sets),
         set_of(CLUSTER, "a", "b/d", sets),
         set_of(CLUSTER[::-1], "a", "b/c", sets),
-        rotation(CLUSTER, "a", "b/c", sets),
+        compute_rotation(CLUSTER, "a", "b/c", sets),
     }
     assert len(places) == 5
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from erasure.errors import NotEnoughShards
-from erasure.plan import ReadPlan, ShardSource, plan_read, replace
+from erasure.plan import ReadPlan, ShardSource, pick_replacements, plan_read
 
 
 def sources(
@@ -87,7 +87,7 @@ def test_two_sources_of_one_shard_count_once() -> None:
 def test_replacing_an_offline_peer() -> None:
     available = sources()
     plan = plan_read(available, 8)
-    spare = replace(plan, [4, 5, 6, 7], available)
+    spare = pick_replacements(plan, [4, 5, 6, 7], available)
     assert [s.shard for s in spare] == [8, 9, 10, 11]
 
 
@@ -95,7 +95,7 @@ def test_replacing_one_shard_prefers_a_peer_already_in_use() -> None:
     available = [s for s in sources() if s.shard not in (8, 9, 10)]
     plan = plan_read(available, 10)
     assert asked(plan) == {0: (0, 1, 2, 3), 1: (4, 5, 6, 7), 3: (12, 13)}
-    spare = replace(plan, [2], available)
+    spare = pick_replacements(plan, [2], available)
     assert [s.shard for s in spare] == [14], "a local drive failed; node 3 answers already"
 
 
@@ -103,16 +103,16 @@ def test_failed_peers_are_tried_last() -> None:
     available = sources()
     plan = plan_read(available, 9)
     assert asked(plan)[2] == (8,)
-    assert [s.shard for s in replace(plan, [8], available)] == [12]
-    assert [s.shard for s in replace(plan, [8], sources(offline=[3]))] == [9]
+    assert [s.shard for s in pick_replacements(plan, [8], available)] == [12]
+    assert [s.shard for s in pick_replacements(plan, [8], sources(offline=[3]))] == [9]
 
 
 def test_replacements_run_out() -> None:
     available = sources(offline=[2, 3])
     plan = plan_read(available, 8)
-    assert replace(plan, [4, 5], available) == ()
-    assert replace(plan, [], sources()) == ()
-    assert replace(plan, [9], sources()) == (), "nothing that was asked has failed"
+    assert pick_replacements(plan, [4, 5], available) == ()
+    assert pick_replacements(plan, [], sources()) == ()
+    assert pick_replacements(plan, [9], sources()) == (), "nothing that was asked has failed"
 
 
 def at_two_sites(found: list[ShardSource]) -> list[ShardSource]:
@@ -132,5 +132,5 @@ def test_replacements_prefer_the_local_site() -> None:
     available = at_two_sites(sources())
     plan = plan_read(available, 5)
     assert asked(plan) == {0: (0, 1, 2, 3), 3: (12,)}
-    assert [source.node for source in replace(plan, [0], available)] == [3]
-    assert [source.node for source in replace(plan, [0, 12], available)] == [1, 1]
+    assert [source.node for source in pick_replacements(plan, [0], available)] == [3]
+    assert [source.node for source in pick_replacements(plan, [0, 12], available)] == [1, 1]

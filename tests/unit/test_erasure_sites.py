@@ -7,8 +7,8 @@ from collections import Counter
 
 import pytest
 
-from erasure.geometry import Geometry, layout, tolerance
-from erasure.sites import interleave_sites, losses, pool_parity, site_drives
+from erasure.geometry import Geometry, compute_tolerance, group_drives
+from erasure.sites import compute_site_losses, count_site_drives, interleave_sites, pool_parity
 
 
 def equal(nodes: int, sites: int) -> tuple[str, ...]:
@@ -19,7 +19,7 @@ def test_order_and_parity_are_unchanged_without_sites() -> None:
     for nodes, drives in itertools.product((1, 2, 3, 4, 6, 8, 16, 20, 32), (1, 2, 4)):
         if nodes * drives > 1:
             assert interleave_sites(range(nodes), ()) == tuple(range(nodes))
-            assert pool_parity(nodes, drives) == tolerance(nodes, drives).geometry.m
+            assert pool_parity(nodes, drives) == compute_tolerance(nodes, drives).geometry.m
 
 
 def test_sets_that_span_all_nodes_keep_their_order() -> None:
@@ -35,7 +35,7 @@ def test_every_set_of_a_large_cluster_has_an_even_share_of_each_site(
     order = interleave_sites(range(len(sites)), sites)
     assert sorted(order) == list(range(len(sites)))
     assert order[0] == 0  # the first listed node keeps the first slot
-    sets = layout([1] * len(sites))
+    sets = group_drives([1] * len(sites))
     for site, members in itertools.product(set(sites), sets):
         share = sum(sites[order[node]] == site for node, _ in members)
         assert abs(share - sites.count(site) / len(sets)) < 1
@@ -60,14 +60,14 @@ def test_default_parity_tolerates_site_loss_where_possible(
     sites: str, drives: int, parity: int, readable: str, writable: str
 ) -> None:
     assert pool_parity(len(sites), drives, sites) == parity
-    n = len(layout([drives] * len(sites))[0])
-    found = losses(Geometry(k=n - parity, n=n), drives, sites)
+    n = len(group_drives([drives] * len(sites))[0])
+    found = compute_site_losses(Geometry(k=n - parity, n=n), drives, sites)
     assert "".join(loss.site for loss in found if loss.readable) == readable
     assert "".join(loss.site for loss in found if loss.writable) == writable
     assert {loss.site: loss.nodes for loss in found} == Counter(sites)
 
 
 def test_site_share_is_the_maximum_over_all_sets() -> None:
-    assert site_drives(4, "aabb") == {"a": 8, "b": 8}
-    assert site_drives(1, ("a",) * 9 + ("b",) * 11) == {"a": 5, "b": 6}  # sets of ten nodes
-    assert site_drives(4, ()) == {}
+    assert count_site_drives(4, "aabb") == {"a": 8, "b": 8}
+    assert count_site_drives(1, ("a",) * 9 + ("b",) * 11) == {"a": 5, "b": 6}  # sets of ten nodes
+    assert count_site_drives(4, ()) == {}

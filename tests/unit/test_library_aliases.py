@@ -5,7 +5,22 @@ from pkgutil import resolve_name
 import pytest
 
 ALIASES = {
+    "erasure.field:times": "erasure.field:multiplication_table",
+    "erasure.frame:ShardHeader.of": "erasure.frame:ShardHeader.from_layout",
+    "erasure.frame:seal": "erasure.frame:write_checksum",
+    "erasure.frame:seal_all_inline": "erasure.frame:encode_all_inline",
+    "erasure.frame:seal_inline": "erasure.frame:encode_inline",
+    "erasure.frame:verified": "erasure.frame:verify_frames",
+    "erasure.geometry:layout": "erasure.geometry:group_drives",
+    "erasure.geometry:tolerance": "erasure.geometry:compute_tolerance",
+    "erasure.placement:place": "erasure.placement:place_key",
+    "erasure.placement:rotation": "erasure.placement:compute_rotation",
+    "erasure.plan:replace": "erasure.plan:pick_replacements",
     "erasure.sites:dealt": "erasure.sites:interleave_sites",
+    "erasure.sites:losses": "erasure.sites:compute_site_losses",
+    "erasure.sites:site_drives": "erasure.sites:count_site_drives",
+    "erasure.survival:Survival": "erasure.survival:ClusterTolerance",
+    "erasure.survival:survival": "erasure.survival:combine_tolerances",
     "iam.actions:doubts": "iam.actions:policy_warnings",
     "iam.actions:doubts_of": "iam.actions:text_warnings",
     "iam.actions:new_doubts": "iam.actions:new_policy_warnings",
@@ -20,12 +35,38 @@ ALIASES = {
     "locks.attempt:Pursuit": "locks.attempt:RoundRunner",
     "locks.circles:WaitGraph": "locks.deadlock:WaitGraph",
     "locks.claims:Claims": "locks.claims:LockIndex",
+    "locks.claims:LockIndex.blocker": "locks.claims:LockIndex.find_blocker",
+    "locks.claims:LockIndex.closes_circle": "locks.claims:LockIndex.would_deadlock",
+    "locks.claims:LockIndex.expired": "locks.claims:LockIndex.find_expired_grant",
+    "locks.claims:LockIndex.grantable": "locks.claims:LockIndex.can_grant",
+    "locks.claims:LockIndex.longest_line": "locks.claims:LockIndex.max_queue_length",
+    "locks.claims:LockIndex.next_end_s": "locks.claims:LockIndex.next_expiry_s",
+    "locks.claims:LockIndex.overdue": "locks.claims:LockIndex.find_overdue_waiter",
+    "locks.claims:LockIndex.take": "locks.claims:LockIndex.remove_resource",
+    "locks.claims:LockIndex.wanted": "locks.claims:LockIndex.has_waiters",
+    "locks.claims:LockIndex.whole": "locks.claims:LockIndex.holds_all",
+    "locks.deadlock:WaitGraph.closes_circle": "locks.deadlock:WaitGraph.would_deadlock",
     "locks.entries:Late": "locks.entries:WaitResult",
     "locks.messages:TellTable": "locks.messages:GetTable",
+    "locks.ports:bounded_call": "locks.ports:call_with_timeout",
+    "locks.recovery:Recovery.counts": "locks.recovery:Recovery.accepts_table",
+    "locks.recovery:Recovery.over": "locks.recovery:Recovery.is_over",
+    "locks.recovery:Recovery.told": "locks.recovery:Recovery.record_table",
+    "locks.round:Round.to_ask": "locks.round:Round.take_targets",
+    "locks.server:LockServer.node_incarnation": "locks.server:LockServer.set_incarnation",
+    "locks.server:LockServer.suspected": "locks.server:LockServer.set_suspected",
+    "locks.server_driver:LockServerDriver.node_incarnation": "locks.server_driver:LockServerDriver.set_incarnation",
+    "locks.server_driver:LockServerDriver.suspected": "locks.server_driver:LockServerDriver.set_suspected",
     "locks.table:Late": "locks.entries:WaitResult",
+    "locks.table:LockTable.all_fresh": "locks.table:LockTable.skip_recovery",
+    "locks.table:LockTable.by_name": "locks.table:LockTable.list_by_name",
+    "locks.table:LockTable.learn": "locks.table:LockTable.adopt_table",
+    "locks.table:LockTable.node_incarnation": "locks.table:LockTable.set_incarnation",
+    "locks.table:LockTable.suspected": "locks.table:LockTable.set_suspected",
+    "locks.table:LockTable.tell": "locks.table:LockTable.export_table",
 }
 
 
 @pytest.mark.parametrize(("released", "current"), ALIASES.items())
 def test_released_name_is_an_alias(released: str, current: str) -> None:
-    assert resolve_name(released) is resolve_name(current)
+    assert resolve_name(released) == resolve_name(current)  # `is` fails for a class method

@@ -381,7 +381,7 @@ def test_waiters_take_over_from_a_suspect_holder() -> None:
         await asyncio.sleep(2.0)
         assert not waiting.done()
         for server in world.names[1:]:
-            world.drivers[server].suspected("n1", True)
+            world.drivers[server].set_suspected("n1", True)
         alive.suspect("n1", True)
         await waiting
         assert seen.acquired_s[0] < 3.5

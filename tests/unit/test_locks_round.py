@@ -14,8 +14,8 @@ _RECOVERING = Refused(RefusalReason.RECOVERING)
 
 def _direct(mode: LockMode = LockMode.WRITE, servers: tuple[str, ...] = _FOUR) -> Round:
     round_ = Round(servers, mode)
-    assert round_.to_ask() == servers
-    assert round_.to_ask() == ()
+    assert round_.take_targets() == servers
+    assert round_.take_targets() == ()
     return round_
 
 
@@ -132,41 +132,41 @@ def test_loss_cause_precedence(reasons: str, cause: LossCause) -> None:
 class TestQueued:
     def test_gate_server_is_called_first(self) -> None:
         round_ = Round(_FOUR, LockMode.WRITE, queued=True)
-        assert round_.to_ask() == ("a",)
-        assert round_.to_ask() == ()
+        assert round_.take_targets() == ("a",)
+        assert round_.take_targets() == ()
         round_.on_reply("a", _YES)
-        assert round_.to_ask() == ("b", "c", "d")
+        assert round_.take_targets() == ("b", "c", "d")
         round_.on_reply("b", _YES)
         assert round_.on_reply("d", _YES) is RoundState.WON
 
     def test_a_gate_that_fails_or_recovers_is_replaced(self) -> None:
         round_ = Round(_FOUR, LockMode.WRITE, queued=True)
-        round_.to_ask()
+        round_.take_targets()
         round_.on_error("a")
-        assert round_.to_ask() == ("b",)
+        assert round_.take_targets() == ("b",)
         round_.on_reply("b", _YES)
-        assert round_.to_ask() == ("c", "d")
+        assert round_.take_targets() == ("c", "d")
         other = Round(_FOUR, LockMode.WRITE, queued=True)
-        other.to_ask()
+        other.take_targets()
         other.on_reply("a", _RECOVERING)
-        assert other.to_ask() == ("b",)
+        assert other.take_targets() == ("b",)
         assert other.on_reply("b", _RECOVERING) is RoundState.LOST
-        assert other.to_ask() == ()
+        assert other.take_targets() == ()
 
     def test_held_gate_ends_the_round_without_releases(self) -> None:
         round_ = Round(_FOUR, LockMode.WRITE, queued=True)
-        round_.to_ask()
+        round_.take_targets()
         assert round_.on_reply("a", _TAKEN) is RoundState.LOST
         assert round_.close() == ()
 
     def test_only_called_servers_are_released(self) -> None:
         round_ = Round(_FOUR, LockMode.WRITE, queued=True)
-        round_.to_ask()
+        round_.take_targets()
         round_.on_timeout()
         assert round_.close() == ("a",)
 
     def test_one_server_is_gate_and_quorum(self) -> None:
         round_ = Round(("a",), LockMode.WRITE, queued=True)
-        round_.to_ask()
+        round_.take_targets()
         assert round_.on_reply("a", _YES) is RoundState.WON
-        assert round_.to_ask() == ()
+        assert round_.take_targets() == ()

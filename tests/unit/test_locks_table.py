@@ -29,7 +29,7 @@ _R = LockMode.READ
 
 def _open(**bounds: int) -> LockTable:
     table = LockTable(0.0, 1, **bounds)
-    table.all_fresh()
+    table.skip_recovery()
     return table
 
 
@@ -86,9 +86,9 @@ def test_by_name_no_page_is_short_before_the_last_one() -> None:
     # This request also waits for resource 0, which is not held.
     waits = msgspec.structs.replace(_ask(4, "object:b/0", "object:b/1"), wait=True)
     assert isinstance(table.acquire(waits, 0.0), Queued)
-    first = table.by_name(1.0, "", limit=2)
+    first = table.list_by_name(1.0, "", limit=2)
     assert [(e.resource, e.waiters) for e in first] == [("object:b/1", 1), ("object:b/2", 0)]
-    assert [e.resource for e in table.by_name(1.0, "object:b/2\0", limit=2)] == ["object:b/3"]
+    assert [e.resource for e in table.list_by_name(1.0, "object:b/2\0", limit=2)] == ["object:b/3"]
 
 
 def test_nothing_is_left_behind() -> None:
@@ -144,8 +144,8 @@ def test_recovered_locks_can_be_refreshed_and_released_individually() -> None:
     table = LockTable(0.0, 1, peers=("n2", "n3"))
     owner = _owner(7, "n4")
     entries = [LockEntry(f"object:b/{k}", _W, owner, 1.0) for k in "ab"]
-    table.learn("n2", entries, 3.0)
-    table.learn("n3", entries, 3.0)
+    table.adopt_table("n2", entries, 3.0)
+    table.adopt_table("n3", entries, 3.0)
     assert not table.recovering
     assert table.refresh(Refresh(("object:b/a",), owner), 4.0).ok
     table.release(Release(("object:b/a",), owner), 5.0)
@@ -157,10 +157,10 @@ def test_recovered_locks_can_be_refreshed_and_released_individually() -> None:
 def test_tables_requested_too_early_do_not_end_recovery() -> None:
     table = LockTable(0.0, 1, peers=("n2", "n3"), settle_s=2.0)
     for peer in ("n2", "n3"):
-        table.learn(peer, (), 2.5, asked_s=1.5)
+        table.adopt_table(peer, (), 2.5, asked_s=1.5)
     assert table.recovering
     for peer in ("n2", "n3", "stranger"):
-        table.learn(peer, (), 3.5, asked_s=2.5)
+        table.adopt_table(peer, (), 3.5, asked_s=2.5)
     assert not table.recovering
 
 
@@ -168,11 +168,11 @@ def test_without_read_locks_two_peers_of_three_are_enough() -> None:
     peers = ("n2", "n3", "n4")
     for writes_only in (False, True):
         table = LockTable(0.0, 1, peers=peers, writes_only=writes_only)
-        table.learn("n2", (), 3.0)
+        table.adopt_table("n2", (), 3.0)
         assert table.recovering  # n3 and n4 may have granted with the old table
-        table.learn("n3", (), 3.0)
+        table.adopt_table("n3", (), 3.0)
         assert table.recovering is not writes_only
-        table.learn("n4", (), 3.0)
+        table.adopt_table("n4", (), 3.0)
         assert not table.recovering
 
 
@@ -180,11 +180,11 @@ def test_truncated_table_is_not_complete() -> None:
     table = _open()
     for number in range(5):
         table.acquire(_ask(number, f"object:b/{number}"), 0.0)
-    assert table.tell(0.0).complete
-    cut = table.tell(0.0, max_entries=4)
+    assert table.export_table(0.0).complete
+    cut = table.export_table(0.0, max_entries=4)
     assert len(cut.entries) == 4
     assert not cut.complete
-    assert not LockTable(0.0, 1).tell(0.0).complete
+    assert not LockTable(0.0, 1).export_table(0.0).complete
 
 
 def test_three_party_deadlock_is_detected() -> None:
@@ -239,19 +239,19 @@ def test_tables_received_right_after_a_restart_are_ignored() -> None:
     """Holders release only at servers that they consider online, and this one is not yet among them."""
     table = LockTable(0.0, 2, peers=("n2", "n3", "n4"), writes_only=True)
     held = LockEntry("object:b/a", _W, _owner(1, "n2"), 0.1)
-    table.learn("n2", [held], 1.0)
+    table.adopt_table("n2", [held], 1.0)
     assert table.size == 0
-    table.learn("n2", [held], 2.1)
+    table.adopt_table("n2", [held], 2.1)
     assert table.size == 1
 
 
 def test_lock_released_during_recovery_is_not_restored() -> None:
     table = LockTable(0.0, 2, peers=("n2", "n3", "n4"), writes_only=True)
     held = LockEntry("object:b/a", _W, _owner(1, "n2"), 0.1)
-    table.learn("n2", [held], 2.1)
+    table.adopt_table("n2", [held], 2.1)
     table.release(Release((held.resource,), held.owner), 2.2)
     assert not table.refresh(Refresh((held.resource,), held.owner), 2.3).ok
-    table.learn("n3", [held], 2.4, asked_s=2.1)
+    table.adopt_table("n3", [held], 2.4, asked_s=2.1)
     assert isinstance(table.acquire(_ask(2, held.resource), 2.5), Granted)
 
 
@@ -262,9 +262,9 @@ def test_broken_locks_are_counted() -> None:
     table.release(Release(("object:b/0",), _owner(0, "n1")), 1.0)
     assert table.broken == 0
     table.force_release(ForceRelease("object:b/1"), 1.0)
-    table.suspected("n3", True, 1.0)  # its lock is not contended
+    table.set_suspected("n3", True, 1.0)  # its lock is not contended
     assert table.broken == 1
     assert isinstance(table.acquire(_ask(9, "object:b/2"), 1.0), Granted)
-    table.node_incarnation("n4", 2, 1.0)
+    table.set_incarnation("n4", 2, 1.0)
     table.tick(9.5)  # n5's lease expires
     assert table.broken == 4
