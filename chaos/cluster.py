@@ -48,8 +48,7 @@ class Cluster:
         )
 
     def ledger(self, command: str, nodes: list[int], journal: str, *argv: str) -> Any:
-        process = self.start_ledger(command, nodes, journal, *argv)
-        return wait_for_client_result(process)
+        return wait_for_client_result(self.start_ledger(command, nodes, journal, *argv))
 
     def start_ledger(
         self, command: str, nodes: list[int], journal: str, *argv: str

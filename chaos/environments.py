@@ -181,7 +181,6 @@ def find_worker_processes(pids: list[int]) -> list[int]:
 
 
 def tcp_ports(pids: list[int]) -> set[int]:
-    """Returns the local TCP ports of these processes' sockets."""
     inodes = set()
     for pid in pids:
         with contextlib.suppress(OSError):

@@ -266,6 +266,5 @@ class S3Client:
 
 
 def parse_endpoint(text: str) -> tuple[str, int]:
-    """Parses "host:port"."""
     host, _, port = text.rpartition(":")
     return host, int(port)

@@ -29,7 +29,6 @@ class Drives:
         self.context = context
 
     def path(self, node: int, drive: int) -> Path:
-        """Returns the drive's mount point."""
         return self.context.dir / "disks" / f"node{node}" / f"disk{drive}"
 
     def _key(self, node: int, drive: int) -> str:
@@ -170,7 +169,7 @@ class Drives:
 
     @operation
     def hang(self, node: int, drive: int, what: str = "all") -> None:
-        """Blocks I/O requests, with their processes in D state, until `ok()` or a power-off."""
+        """Blocks I/O requests, with their processes in D state, until the faults are cleared or a power-off."""
         self.drop_caches(node, drive)
         self._fault(node, drive, hang=what)
 
@@ -210,7 +209,7 @@ class Drives:
             with contextlib.suppress(OSError):
                 loop = Path(self.context.state.loops[self._key(node, drive)]).name
                 Path(f"/sys/fs/ext4/{loop}/trigger_fs_error").write_text("lab")
-        self._fault(node, drive, readonly=True)  # so that ok() remounts it
+        self._fault(node, drive, readonly=True)  # so that clearing the faults remounts it
 
     @operation
     def full(self, node: int, drive: int, leave: int = 0) -> int:
@@ -235,7 +234,6 @@ class Drives:
 
     @operation
     def free(self, node: int, drive: int) -> None:
-        """Reverses `full()`."""
         (self.path(node, drive) / ".lab-filler").unlink(missing_ok=True)
         self.context.mark(node, f"drive {drive} free")
 

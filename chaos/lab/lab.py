@@ -97,7 +97,6 @@ class Lab:
 
     @classmethod
     def attach(cls, name: str = "lab") -> Lab:
-        """Returns a handle on a laboratory that is already running."""
         lab = cls(name=name, keep=True)
         if not lab.context.load():
             raise LabError(f"no laboratory named {name!r} is running")

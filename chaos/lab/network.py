@@ -122,7 +122,6 @@ class LabNetwork:
 
     @operation
     def heal(self) -> None:
-        """Removes all partitions."""
         self.context.state.partitions = []
         self._apply_partitions()
 

@@ -5,7 +5,7 @@ and then rejects calls without sending them. After a delay it becomes HALF_OPEN 
 result closes or reopens it. The delay grows from `open_s` to `open_cap_s`, with jitter.
 
 Membership can override this. `force_open` opens the breaker indefinitely for an offline node, so that no client
-request has to probe it. `release` makes it half-open when heartbeats resume.
+request has to probe it. It becomes half-open when heartbeats resume.
 
 Each call carries its admission ticket, so a result that arrives after a state change is ignored. A neutral result,
 such as a cancellation, frees the probe slot without changing the state.
@@ -144,7 +144,7 @@ class Breaker:
             self._probe = 0
 
     def force_open(self) -> None:
-        """Rejects every call until `release`, because the target is offline."""
+        """Rejects every call until a probe is allowed again, because the target is offline."""
         self.state = BreakerState.OPEN
         self._reopen_at = math.inf
         self._probe = 0

@@ -83,7 +83,6 @@ def new_digest(algorithm: str) -> Digest:
 
 
 def base64_digest(digest: Digest) -> str:
-    """Returns the digest in base64, as S3 reports it."""
     return base64.b64encode(digest.digest()).decode()
 
 

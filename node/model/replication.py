@@ -245,7 +245,6 @@ def status(record: Record) -> str:
 
 
 def with_states(record: Record, changes: Mapping[str, State]) -> Record:
-    """Returns the record with updated states for some destinations."""
     text = " ".join(
         f"{name}={state}" for name, state in (destination_states(record) | dict(changes)).items()
     )

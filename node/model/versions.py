@@ -10,12 +10,6 @@ from uuid import UUID
 from node.protocol import record as records
 from node.protocol.record import Kind, Record
 
-
-def timestamp_us(sort_key: str) -> int:
-    """Returns the logical timestamp, in microseconds, that a version id or sort key begins with."""
-    return (1 << 64) - 1 - int(sort_key[:16], 16)
-
-
 VERSION_PREFIX = records.VERSION_PREFIX
 
 NULL = "null"  # the id of the null version for clients
@@ -35,6 +29,14 @@ ORIGIN, SOURCE_ID, SHOWS_SOURCE_ID = "origin", "source-id", "source-id-shown"
 _OWN_ID = re.compile(r"[0-9a-f]{48}")
 # The ids of other servers: MinIO's UUIDs, and the 31 or more characters of SeaweedFS, Ceph and AWS.
 _SOURCE_ID = re.compile(r"[A-Za-z0-9._+/=-]{31,1024}")
+
+
+LAST = (1 << 64) - 1
+
+
+def timestamp_us(sort_key: str) -> int:
+    """Returns the logical timestamp, in microseconds, that a version id or sort key begins with."""
+    return LAST - int(sort_key[:16], 16)
 
 
 def public_id(record: Record) -> str:
@@ -84,9 +86,6 @@ def has_id(record: Record, version_id: str) -> bool:
 def is_version(record: Record | None) -> TypeGuard[Record]:
     """Returns whether the record is an object or a delete marker."""
     return record is not None and record.kind in (Kind.OBJECT, Kind.MARKER)
-
-
-LAST = (1 << 64) - 1
 
 
 def next_id(epoch: bytes, mtime_ns: int, there: Record | None) -> str:

@@ -55,7 +55,6 @@ current_record: contextvars.ContextVar[AuditRecord | None] = contextvars.Context
 
 
 def set_caller(arn: str, access_key: str) -> None:
-    """Records the authenticated caller of the current request."""
     if (entry := current_record.get()) is not None:
         entry.who, entry.key = arn, access_key
 
@@ -69,7 +68,6 @@ def set_action(action: str, given: Mapping[str, object] | None = None) -> None:
 
 
 def set_result(request_id: str, status: int, *, error: str = "", sent_bytes: int = 0) -> None:
-    """Records the result of the current request."""
     if (entry := current_record.get()) is not None:
         entry.id, entry.status = request_id, status
         entry.error, entry.sent_bytes = error, sent_bytes

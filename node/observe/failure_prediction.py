@@ -117,7 +117,6 @@ class ConditionGroup:
         _evaluate(member)
 
     def set_warned(self, name: str, warned: bool) -> None:
-        """Records whether SMART predicts that the drive will fail."""
         member = self.member(name)
         member.warned = warned
         _evaluate(member)

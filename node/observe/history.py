@@ -90,7 +90,10 @@ class _IntervalSeries:
             return
         after, before = totals(), self._before
         if self._number is not None and before is not None:
-            self._keep(self._step(self._number * self.step_s, now - self._began, before, after))
+            at_s = self._number * self.step_s
+            while self.steps and self.steps[-1].at_s >= at_s:  # the clock was set back
+                self.steps.pop()
+            self.steps.append(self._step(at_s, now - self._began, before, after))
         self._number, self._began, self._before = number, now, after
 
     def _step(self, at_s: int, seconds: float, before: _Totals, after: _Totals) -> IntervalStats:
@@ -104,11 +107,6 @@ class _IntervalSeries:
             _increase(before.answers, after.answers),
             _increase(before.syncs, after.syncs),
         )
-
-    def _keep(self, step: IntervalStats) -> None:
-        while self.steps and self.steps[-1].at_s >= step.at_s:  # the clock was set back
-            self.steps.pop()
-        self.steps.append(step)
 
 
 class History:

@@ -94,7 +94,6 @@ def configure(level: str = "info", stream: TextIO | None = None, *, node: str = 
 
 
 def hide_secrets(_: Any, __: str, event: Event) -> Event:
-    """Replaces the value of every key that names a secret."""
     for key in event:
         event[key] = HIDDEN if _names_secret(key) else _hidden_below(event[key], _MAX_DEPTH)
     return event

@@ -16,7 +16,6 @@ Samples = Mapping[str, Vector]  # by sample name, with suffixes such as _total
 
 
 def collect_samples(registry: CollectorRegistry, names: Iterable[str]) -> Samples:
-    """Returns the current samples of the metrics in `names`."""
     found: dict[str, Vector] = {}
     for family in registry.restricted_registry(names).collect():
         for sample in family.samples:
