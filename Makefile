@@ -59,6 +59,7 @@ sim: setup ## Simulate faults with new seeds for BUDGET=60s, or repeat SEED=n
 .PHONY: lint
 lint: setup ## Check style, types and import rules
 	$(BIN)/ruff check .
+	$(BIN)/ruff check --preview --select RUF027 . # a string with placeholders that lacks its f prefix
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
