@@ -214,12 +214,12 @@ class Operation:
     action: str
     handler: Handler
     policy: str
-    body: BodyKind
+    body: BodyKind = BodyKind.NONE
     query: tuple[str, ...]
-    headers: tuple[str, ...]
+    headers: tuple[str, ...] = ()
     optional: frozenset[str]
-    version_action: str
-    implemented: bool
+    version_action: str = ""
+    implemented: bool = True
     note: str = ""
     authorizes_itself: bool = False
     conditions: Callable[[Request], Mapping[str, Any]] | None = None

@@ -27,7 +27,7 @@ from node.s3.messages import headers as wire
 from node.s3.messages.codec import NAMESPACE
 from node.s3.messages.grammar import Grammar
 from node.s3.messages.xml_bodies import malformed
-from node.s3.types import Reply, Request, document_reply, xml_reply
+from node.s3.types import Handler, Reply, Request, document_reply, xml_reply
 from node.xml_writer import Xml, element, fields
 
 
@@ -72,6 +72,10 @@ class Configuration:
     put_status: int = 200
     at_once: bool = False  # no node may keep using cached settings
     derived: Callable[[Element], dict[str, str]] = lambda document: {}  # related settings
+
+    @property
+    def handlers(self) -> tuple[Handler, Handler, Handler]:
+        return self.get, self.put, self.delete
 
     async def get(self, request: Request) -> Reply:
         info = await request.store.head_bucket(request.bucket, deadline=request.deadline)

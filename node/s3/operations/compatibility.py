@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from node import limits
 from node.s3.messages import header_support
+from node.s3.operations.entry_builders import PATHS
 from node.s3.operations.table import CONTROL, IMPLEMENTED, UNSUPPORTED
 from node.s3.types import Operation, ResourceLevel
 
@@ -33,9 +34,13 @@ These operations return 501 `NotImplemented`. None of them falls through to anot
 _HEADERS = """\
 ## Headers
 
-Holdfast supports all S3 request headers except those below (`node/s3/messages/header_support.py`). A header in the
-first table returns 501 with its name, unless it has the accepted value. So does any unknown header with the prefix of
-a checksum, condition, copy source, encryption, grant or Object Lock header.
+Holdfast supports all S3 request headers except those in the two tables below (`node/s3/messages/header_support.py`).
+
+A header in the first table requests a feature that Holdfast lacks, so the request fails with 501 and the header's name.
+The value in the second column does not request the feature and is accepted. For example, `x-amz-write-offset-bytes`
+asks to append data to an existing object: every byte offset is rejected, and only the word `false` is accepted. An
+unknown header with the prefix of a checksum, condition, copy source, encryption, grant or Object Lock header is
+rejected too.
 
 | rejected header | accepted value |
 | --- | --- |
@@ -50,12 +55,6 @@ _TESTS = """\
 `make test` runs the project's own conformance tests in `tests/conformance/`. They were written with reference to
 ceph/s3-tests, but do not show how many tests of that suite pass.
 """
-_PATHS = {
-    ResourceLevel.SERVICE: "/",
-    ResourceLevel.BUCKET: "/bucket",
-    ResourceLevel.OBJECT: "/bucket/key",
-    ResourceLevel.CONTROL: "/v20180820/tags/ARN",
-}
 
 
 def document() -> str:
@@ -77,7 +76,7 @@ def document() -> str:
 
 def _headers() -> str:
     refused = [
-        f"| `{name}` | {f'`{nothing}`' if nothing else ''} |\n"
+        f"| `{name}` | {f'`{nothing}`' if nothing else 'none'} |\n"
         for name, nothing in header_support.REFUSED.items()
     ]
     ignored = [f"| `{name}` | {reason} |\n" for name, reason in header_support.IGNORED.items()]
@@ -100,7 +99,7 @@ def _table(rows: list[Operation]) -> str:
 def _request(row: Operation) -> str:
     query = "&".join(row.query)
     headers = "".join(f" {name}:" for name in row.headers)
-    return f"{row.method} {_PATHS[row.level]}{'?' if query else ''}{query}{headers}"
+    return f"{row.method} {PATHS[row.level]}{'?' if query else ''}{query}{headers}"
 
 
 if __name__ == "__main__":

@@ -1,26 +1,31 @@
-"""Helpers that build entries of the operation table."""
+"""Functions that build the entries of the S3 operation table."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from node.s3.handlers.configuration import Configuration
 from node.s3.types import BodyKind, Handler, Operation, Request, ResourceLevel
 
 DEFAULT_POLICY = "DEFAULT"
 ACL_NOTE = "only if Object Ownership enables ACLs; each user is a separate grantee"
+PATHS = {
+    ResourceLevel.SERVICE: "/",
+    ResourceLevel.BUCKET: "/bucket",
+    ResourceLevel.OBJECT: "/bucket/key",
+    ResourceLevel.PAGE: "/page",
+    ResourceLevel.CONTROL: "/v20180820/tags/ARN",
+}
+_LEVELS = {path: level for level, path in PATHS.items()}
 
 
 def operation_entry(
     name: str,
-    method: str,
-    level: ResourceLevel,
-    action: str,
+    request_line: str,
     handler: Handler,
+    action: str | None = None,
     *,
     body: BodyKind = BodyKind.NONE,
-    query: str = "",
     headers: str = "",
     optional: str = "",
     version_action: str = "",
@@ -30,19 +35,21 @@ def operation_entry(
     conditions: Callable[[Request], Mapping[str, Any]] | None = None,
     slow: bool = False,
 ) -> Operation:
+    """`request_line` has the method, one of PATHS and the required query. `action` defaults to s3:`name`."""
+    method, target = request_line.split()
+    path, _, query = target.partition("?")
     return Operation(
         name=name,
         method=method,
-        level=level,
-        action=action,
+        level=_LEVELS[path],
+        action=f"s3:{name}" if action is None else action,
         handler=handler,
         policy=policy or name,
         body=body,
-        query=tuple(query.split()),
+        query=tuple(query.split("&")) if query else (),
         headers=tuple(headers.split()),
         optional=frozenset(optional.split()),
         version_action=version_action,
-        implemented=True,
         note=note,
         authorizes_itself=authorizes_itself,
         conditions=conditions,
@@ -52,37 +59,51 @@ def operation_entry(
 
 def subresource_entry(
     name: str,
-    method: str,
-    action: str,
+    request_line: str,
     handler: Handler,
-    query: str,
-    note: str = "",
+    action: str | None = None,
     *,
     optional: str = "",
+    version_action: str = "",
+    note: str = "",
+    authorizes_itself: bool = False,
+    conditions: Callable[[Request], Mapping[str, Any]] | None = None,
 ) -> Operation:
-    """Returns the entry for an operation on a bucket subresource."""
+    """Returns an entry with the default timeout. A PUT or POST has a document, and an object may have a versionId."""
     return operation_entry(
         name,
-        method,
-        ResourceLevel.BUCKET,
-        action,
+        request_line,
         handler,
-        query=query,
-        optional=optional,
-        body=BodyKind.XML if method == "PUT" else BodyKind.NONE,
+        action,
+        body=BodyKind.XML if request_line.startswith(("PUT", "POST")) else BodyKind.NONE,
+        optional=f"versionId {optional}" if "/bucket/key" in request_line else optional,
+        version_action=version_action,
         policy=DEFAULT_POLICY,
         note=note,
+        authorizes_itself=authorizes_itself,
+        conditions=conditions,
     )
 
 
 def configuration_entries(
-    name: str, action: str, kept: Configuration, query: str, *, deletes: bool = True, note: str = ""
+    name: str,
+    query: str,
+    action: str,
+    get: Handler,
+    put: Handler,
+    delete: Handler | None = None,
+    *,
+    note: str = "",
 ) -> tuple[Operation, ...]:
-    """Returns the Get, Put and Delete entries of a configuration document. Delete requires the Put permission."""
-    rows = (
-        subresource_entry(f"Get{name}", "GET", action % "Get", kept.get, query),
-        subresource_entry(f"Put{name}", "PUT", action % "Put", kept.put, query, note),
+    """Returns the Get, Put and Delete entries of a bucket configuration. Delete requires the Put permission."""
+    target = f"/bucket?{query}"
+    entries = (
+        subresource_entry(f"Get{name}", f"GET {target}", get, action % "Get"),
+        subresource_entry(f"Put{name}", f"PUT {target}", put, action % "Put", note=note),
     )
-    if not deletes:
-        return rows
-    return (*rows, subresource_entry(f"Delete{name}", "DELETE", action % "Put", kept.delete, query))
+    if delete is None:
+        return entries
+    return (
+        *entries,
+        subresource_entry(f"Delete{name}", f"DELETE {target}", delete, action % "Put"),
+    )

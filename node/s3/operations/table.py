@@ -10,53 +10,48 @@ from node.s3.handlers import control_tagging, website
 from node.s3.handlers.preflight import preflight
 from node.s3.handlers.unimplemented import not_implemented
 from node.s3.operations import unsupported
+from node.s3.operations.bucket_subresources import BUCKET_SUBRESOURCES
 from node.s3.operations.buckets import BUCKETS
-from node.s3.operations.configuration import CONFIGURATION
-from node.s3.operations.entry_builders import DEFAULT_POLICY, operation_entry
+from node.s3.operations.entry_builders import DEFAULT_POLICY, operation_entry, subresource_entry
 from node.s3.operations.objects import OBJECTS
 from node.s3.types import BodyKind, Operation, ResourceLevel
 
+_PREFLIGHT = "CORS preflight; needs no credentials"
+
 IMPLEMENTED: tuple[Operation, ...] = (
     *BUCKETS,
-    *CONFIGURATION,
-    *(
-        operation_entry(
-            f"Options{level.capitalize()}",
-            "OPTIONS",
-            level,
-            "",
-            preflight,
-            policy=DEFAULT_POLICY,
-            note="CORS preflight; needs no credentials",
-        )
-        for level in (ResourceLevel.BUCKET, ResourceLevel.OBJECT)
+    *BUCKET_SUBRESOURCES,
+    operation_entry(
+        "OptionsBucket", "OPTIONS /bucket", preflight, "", policy=DEFAULT_POLICY, note=_PREFLIGHT
+    ),
+    operation_entry(
+        "OptionsObject",
+        "OPTIONS /bucket/key",
+        preflight,
+        "",
+        policy=DEFAULT_POLICY,
+        note=_PREFLIGHT,
     ),
     *OBJECTS,
 )
 
 
 def _refused(text: str, level: ResourceLevel) -> tuple[Operation, ...]:
-    rows = []
-    for line in text.strip().splitlines():
-        name, method, *query = line.split()
-        rows.append(
-            Operation(
-                name=name,
-                method=method,
-                level=level,
-                action="",
-                handler=not_implemented,
-                policy=DEFAULT_POLICY,
-                body=BodyKind.NONE,
-                query=tuple(query),
-                headers=(),
-                optional=unsupported.OPTIONAL_KEYS,
-                version_action="",
-                implemented=False,
-                authorizes_itself=True,
-            )
+    return tuple(
+        Operation(
+            name=name,
+            method=method,
+            level=level,
+            action="",
+            handler=not_implemented,
+            policy=DEFAULT_POLICY,
+            query=tuple(query),
+            optional=unsupported.OPTIONAL_KEYS,
+            implemented=False,
+            authorizes_itself=True,
         )
-    return tuple(rows)
+        for name, method, *query in map(str.split, text.strip().splitlines())
+    )
 
 
 UNSUPPORTED: tuple[Operation, ...] = (
@@ -70,43 +65,31 @@ OPERATIONS: tuple[Operation, ...] = (*IMPLEMENTED, *UNSUPPORTED)
 PAGES: tuple[Operation, ...] = (
     operation_entry(
         "GetPage",
-        "GET",
-        ResourceLevel.PAGE,
-        "s3:GetObject",
+        "GET /page",
         website.page,
+        "s3:GetObject",
         body=BodyKind.STREAM,
         policy="GetObject",
         authorizes_itself=True,  # the handler determines the key
     ),
     operation_entry(
         "HeadPage",
-        "HEAD",
-        ResourceLevel.PAGE,
-        "s3:GetObject",
+        "HEAD /page",
         website.page,
+        "s3:GetObject",
         policy="HeadObject",
         authorizes_itself=True,
     ),
-    operation_entry(
-        "PreflightPage", "OPTIONS", ResourceLevel.PAGE, "", preflight, policy=DEFAULT_POLICY
-    ),
+    operation_entry("PreflightPage", "OPTIONS /page", preflight, "", policy=DEFAULT_POLICY),
 )
 
 # S3 Control, the account-level API, which Terraform uses for bucket tags.
 CONTROL: tuple[Operation, ...] = tuple(
-    operation_entry(
-        name, method, ResourceLevel.CONTROL, action, handler, body=body, policy=DEFAULT_POLICY
-    )
-    for name, method, action, handler, body in (
-        (
-            "ListTagsForResource",
-            "GET",
-            "s3:GetBucketTagging",
-            control_tagging.list_tags,
-            BodyKind.NONE,
-        ),
-        ("TagResource", "POST", "s3:PutBucketTagging", control_tagging.tag, BodyKind.XML),
-        ("UntagResource", "DELETE", "s3:PutBucketTagging", control_tagging.untag, BodyKind.NONE),
+    subresource_entry(name, f"{method} /v20180820/tags/ARN", handler, action)
+    for name, method, handler, action in (
+        ("ListTagsForResource", "GET", control_tagging.list_tags, "s3:GetBucketTagging"),
+        ("TagResource", "POST", control_tagging.tag, "s3:PutBucketTagging"),
+        ("UntagResource", "DELETE", control_tagging.untag, "s3:PutBucketTagging"),
     )
 )
 
