@@ -15,9 +15,7 @@ class Unavailable(HoldfastError):
     """The cluster is temporarily unable to do this; retry later."""
 
     retry_after_s: int = 1
-    drives_full: bool = (
-        False  # the cause is a lack of free space, so retries fail until data is deleted
-    )
+    drives_full: bool = False  # free space is lacking, so retries fail until data is deleted
 
 
 class DeadlineExceeded(Unavailable):

@@ -241,9 +241,7 @@ KEY_USE_RESOLUTION_S = 900  # a stored use is replaced only by one this much new
 IDENTITY_DOCUMENT_BYTES = 8 * MIB  # the encrypted directory of users, keys and policies
 
 # ---- console and admin API -----------------------------------------------------------------------
-CONSOLE_IDENTITY_TIMEOUT_S = (
-    0.8  # a page waits this long for identities, then shows them as unavailable
-)
+CONSOLE_IDENTITY_TIMEOUT_S = 0.8  # after this, a page shows identities as unavailable
 SESSION_S = 12 * 3600.0
 LOGIN_BURST = 10  # attempts per address or access key
 LOGIN_REFILL_S = 6.0  # time to regain one attempt

@@ -21,7 +21,7 @@ _ILLEGAL = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 
 
 class Xml(msgspec.Struct, frozen=True, gc=False):
-    """Serialized markup. Construct it directly only from stored output of this module."""
+    """A fragment of XML that is already escaped. Construct it directly only from stored output of this module."""
 
     markup: str
 

@@ -82,7 +82,7 @@ class AuditMiddleware:
         self._log = log
         self._clock = clock
         self._settings = settings
-        self.refuses = getattr(app, "refuses", None)  # lets the HTTP server reject an upload early
+        self.rejects_early = getattr(app, "rejects_early", None)  # called by the HTTP server
         self._free: frozenset[str] = getattr(app, "own_paths", frozenset())  # health and metrics
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:

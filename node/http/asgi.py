@@ -1,4 +1,4 @@
-"""ASGI type aliases, and the extensions that this server offers to applications.
+"""Type aliases for ASGI, Python's web server interface, and the extensions that this server offers to applications.
 
 Applications find the extensions in `scope["extensions"]`. Other ASGI servers do not provide them.
 """
@@ -16,6 +16,7 @@ Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
+App = Callable[[Scope, Receive, Send], Awaitable[None]]
 Headers = list[tuple[bytes, bytes]]
 
 # Fills the view with the next body bytes and returns their count. Raises TimeoutError if the client stalls.
@@ -23,7 +24,7 @@ ReceiveInto = Callable[[memoryview], Awaitable[int]]
 
 ABORT = "holdfast.abort"  # a callable that aborts the connection
 BEGAN = "holdfast.began"  # when the request headers arrived, on the monotonic clock
-REJECTED_EARLY = "holdfast.hopeless"  # `refuses` rejected the request: respond without awaiting
+REJECTED_EARLY = "holdfast.hopeless"  # set after `rejects_early`: respond without awaiting
 RECEIVE_INTO = "holdfast.receive_into"  # reads a body of known length without ASGI messages
 TLS = "holdfast.tls"  # the connection's TLS version
 

@@ -25,7 +25,7 @@ _NOTHING = memoryview(b"")
 
 
 class DirectBodyReader(asyncio.BufferedProtocol):
-    """Reads from the transport instead of `parser`, and forwards all other connection events to it."""
+    """Receives a request body straight into the caller's buffers. Other connection events go to `parser`."""
 
     def __init__(
         self,

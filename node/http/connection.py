@@ -28,7 +28,17 @@ import httptools
 
 from node import limits
 from node.errors import CodedError, HoldfastError, Shed
-from node.http.asgi import ABORT, BEGAN, RECEIVE_INTO, REJECTED_EARLY, TLS, Headers, Refusal, Scope
+from node.http.asgi import (
+    ABORT,
+    BEGAN,
+    RECEIVE_INTO,
+    REJECTED_EARLY,
+    TLS,
+    App,
+    Headers,
+    Refusal,
+    Scope,
+)
 from node.http.body_reader import DirectBodyReader
 from node.http.exchange import Exchange
 from node.http.flow_control import FlowControl
@@ -62,15 +72,15 @@ class ConnectionRegistry(Protocol):
 
 
 class HttpConnection(asyncio.Protocol):
-    """One client connection. If the ASGI `app` has a `refuses` method, it is called for each large request body."""
+    """One client connection. If the ASGI `app` has a `rejects_early` method, it is called for each large upload."""
 
     transport: asyncio.Transport
     flow: FlowControl
 
-    def __init__(self, app: Any, refusal: Refusal, state: ConnectionRegistry) -> None:
+    def __init__(self, app: App, refusal: Refusal, state: ConnectionRegistry) -> None:
         self.loop = asyncio.get_running_loop()
         self._app = app
-        self._refuses: Callable[[Scope], bool] | None = getattr(app, "refuses", None)
+        self._rejects_early: Callable[[Scope], bool] | None = getattr(app, "rejects_early", None)
         self._refusal = refusal
         self._connections = state.connections
         self._tasks = state.tasks
@@ -331,7 +341,7 @@ class HttpConnection(asyncio.Protocol):
 
     def _reject_early(self, exchange: Exchange, scope: Scope) -> bool:
         """Rejects an upload that cannot be admitted. Runs inline, because a new task would wait behind all others."""
-        if self._refuses is None or self.flow.write_paused or not self._refuses(scope):
+        if self._rejects_early is None or self.flow.write_paused or not self._rejects_early(scope):
             return False
         scope["extensions"][REJECTED_EARLY] = True
         work = exchange.run(self._app, scope)

@@ -1,14 +1,14 @@
-"""One HTTP request and its response: the ASGI side of node.http.connection."""
+"""Passes one HTTP request to the ASGI application and writes its response to the connection."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Any, Protocol
+from typing import Protocol
 
 from node import limits
-from node.http.asgi import STALLED, Message, Receive, Scope, Send
+from node.http.asgi import STALLED, App, Message, Scope
 from node.http.body_reader import DirectBodyReader
 from node.http.flow_control import FlowControl
 from node.http.request_head import STATUS_LINES, Framing
@@ -20,7 +20,7 @@ _FAILED = b"Internal Server Error"
 
 
 class Connection(Protocol):
-    """The methods that an exchange calls on its connection."""
+    """The interface of HttpConnection that a request in progress uses."""
 
     loop: asyncio.AbstractEventLoop
     transport: asyncio.Transport
@@ -95,7 +95,7 @@ class Exchange:
         self._chunked = False
         self._until_closed = False  # HTTP/1.0: closing the connection ends the body
 
-    async def run(self, app: Callable[[Scope, Receive, Send], Any], scope: Scope) -> None:
+    async def run(self, app: App, scope: Scope) -> None:
         """Runs the application. If it raises or sends no response, the client gets a 500 or an aborted response."""
         try:
             await app(scope, self.receive, self.send)

@@ -10,7 +10,7 @@ from typing import Any, cast
 from uvicorn import Config, Server
 
 from node.errors import CannotListen
-from node.http.asgi import Refusal
+from node.http.asgi import App, Refusal
 from node.http.connection import ConnectionRegistry, HttpConnection
 
 _CANCEL_TIMEOUT_S = 0.5
@@ -57,7 +57,7 @@ class HttpServer:
 
     def __init__(
         self,
-        app: Any,
+        app: App,
         host: str,
         port: int,
         *,

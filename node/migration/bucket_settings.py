@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
-from typing import cast
+from dataclasses import dataclass
 from xml.etree.ElementTree import Element
 
 import msgspec
@@ -21,13 +20,11 @@ from node.limits import MIB
 from node.migration.source import SourceBucket
 from node.model.encryption import DEFAULT_ENCRYPTION
 from node.model.protection import OBJECT_LOCK
-from node.objects.store import ObjectStore
 from node.remote_s3.client import response_error
 from node.runtime.http_client import HttpResponse
 from node.s3 import imported_settings as foreign
 from node.s3.bucket_imports import DryRunStore, parse_quota
 from node.s3.imported_settings import SETTINGS, SettingKind, UnsupportedSetting
-from node.s3.local_client import LocalS3Client
 from node.s3.types import Services
 
 # For an unknown subresource, SeaweedFS returns a page of the bucket's listing.
@@ -68,13 +65,13 @@ async def draft_settings(
     """
     name_there, bucket = names
     answers = await asyncio.gather(*(_get_setting(source, setting) for setting in SETTINGS))
-    draft = DryRunStore(services.store)
-    store = cast(ObjectStore, draft)
-    client = LocalS3Client(replace(services, get_store=lambda: store))
-    await client.create_bucket(scope, caller, bucket, deadline=deadline)
+    draft = DryRunStore(services)
+    await draft.client.create_bucket(scope, caller, bucket, deadline=deadline)
 
     async def put(operation: str, document: bytes) -> None:
-        await client.configure(scope, caller, operation, bucket, document, deadline=deadline)
+        await draft.client.perform(
+            scope, caller, operation, bucket, document=document, deadline=deadline
+        )
 
     async def apply(setting: SettingKind, answer: HttpResponse) -> list[UnsupportedSetting]:
         try:
@@ -92,11 +89,11 @@ async def draft_settings(
 
     carried, losses = list[str](), list[UnsupportedSetting]()
     for setting, answer in zip(SETTINGS, answers, strict=True):
-        before = draft.buckets[bucket].settings
+        before = draft.drafts[bucket].settings
         losses += await apply(setting, answer)
-        if draft.buckets[bucket].settings != before:
+        if draft.drafts[bucket].settings != before:
             carried.append(setting.title)
-    settings = dict(draft.buckets[bucket].settings)
+    settings = dict(draft.drafts[bucket].settings)
     try:
         if reported := await _quota(source):
             set_quota(settings, parse_quota({"quota.json": reported}))

@@ -76,7 +76,7 @@ _EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 
 
 class AmbiguousRefusal(TargetFailed):
-    """A failure that may affect one request or the whole target. RemoteBucket.check determines which."""
+    """A remote server's error that may concern one request or all of them. RemoteBucket.check determines which."""
 
 
 def response_error(response: HttpResponse, query: Pairs = ()) -> TargetFailed | CodedError:
@@ -125,7 +125,7 @@ class _Upload:
 
 @dataclass(frozen=True, slots=True)
 class RequestPolicy:
-    """Applies the timeout, retries and circuit breaker of the job policy `row` to each request."""
+    """Applies the timeout, retries and circuit breaker of the policy JOBS[`row`] to each request."""
 
     guard: Guard
     row: str
@@ -322,7 +322,7 @@ def _raise_if_target_error(probed: HttpResponse) -> None:
 
 
 class UnknownEndpoint(TargetDown):
-    """The target is not configured on this node, although it may be on others."""
+    """The remote target is not configured on this node, although it may be on others."""
 
 
 class Endpoints:

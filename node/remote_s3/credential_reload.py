@@ -14,7 +14,7 @@ from node.runtime.interfaces import Clock
 
 
 class CredentialReloader:
-    """The last valid content of the file. A file that is missing or half written changes nothing."""
+    """Rereads the targets file periodically. A file that is missing or half written changes nothing."""
 
     def __init__(self, path: str, clock: Clock, log: Log) -> None:
         self._path = path

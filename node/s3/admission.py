@@ -1,4 +1,4 @@
-"""Admission control for S3 requests: memory permits per traffic class, a short queue, and a fast 503 SlowDown.
+"""Limits the memory of concurrent S3 requests: excess requests wait briefly or get 503 SlowDown.
 
 Each of the five traffic classes has its own queue and share of the request memory, so overload in one does not
 affect the others. A request reserves the memory that it may need and releases it to the next one in the queue.
@@ -41,7 +41,7 @@ _FOREVER_S = float("inf")
 
 
 class TrafficClass(StrEnum):
-    """The traffic classes of the S3 port, as in node.guard.policy.S3_LANES."""
+    """The kinds of S3 request that have separate memory limits (node.guard.policy.S3_LANES)."""
 
     READ = "read"  # responses up to SMALL_BODY_BYTES, and metadata reads
     WRITE = "write"  # bodies sent with their commit, deletes, settings
@@ -70,7 +70,6 @@ class Permit:
 
     __slots__ = (
         "_clock",
-        "_recall",
         "_since",
         "began",
         "can_return",
@@ -78,6 +77,7 @@ class Permit:
         "lent_bytes",
         "moved_bytes",
         "queue",
+        "recall",
         "size_bytes",
         "task",
         "waited_s",
@@ -93,7 +93,7 @@ class Permit:
         self.evicted = False
         self.lent_bytes = 0
         self.can_return = False  # nearly all borrowed memory can be returned on demand
-        self._recall = _nothing_to_recall
+        self.recall = _nothing_to_recall
         self.begin(queue, weight, size_bytes)
 
     def begin(self, queue: AdmissionQueue, weight: int, size_bytes: int) -> None:
@@ -121,7 +121,7 @@ class Permit:
             return False
         self.lent_bytes += nbytes
         self.can_return = True
-        self._recall = recall
+        self.recall = recall
         return True
 
     def keep(self, nbytes: int) -> None:
@@ -130,9 +130,6 @@ class Permit:
         if surplus > 0:
             self.lent_bytes = nbytes
             self.queue.permits.leave(surplus)
-
-    def recall(self) -> None:
-        self._recall()
 
     @property
     def wait_started_at(self) -> float:
@@ -322,16 +319,6 @@ class Admission:
             traffic: AdmissionQueue(traffic, lanes[traffic], memory_bytes, clock)
             for traffic in TrafficClass
         }
-
-    @property
-    def waiting(self) -> int:
-        """The number of queued requests."""
-        return sum(queue.permits.waiting for queue in self.queues.values())
-
-    @property
-    def slow_clients(self) -> int:
-        """The number of clients that are slow enough to be evicted."""
-        return sum(len(queue.slow()) for queue in self.queues.values())
 
     async def enter(self, traffic: TrafficClass, cost_bytes: int, size_bytes: int) -> Permit:
         """Returns a permit for the request in the current task. Raises Shed if none is available in time.

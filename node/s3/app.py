@@ -24,6 +24,7 @@ from node.http.asgi import Receive, Scope, Send
 from node.identity.service import Identity
 from node.objects.store import ObjectStore
 from node.observe.health import Health
+from node.observe.log import Log
 from node.observe.metrics.requests import RequestMetrics
 from node.observe.ring_buffers import RingBuffer, TracedRequest
 from node.runtime.interfaces import Clock, Rng
@@ -53,17 +54,35 @@ class CohostedApi(Protocol):
 class S3App(FastAPI):
     """Serves the health and metrics paths with FastAPI, and passes everything else to `pipeline`."""
 
-    pipeline: S3Pipeline
-    services: Services
-    local_client: LocalS3Client  # for the console and the admin APIs
     query: CohostedApi | None = None
     madmin: CohostedApi | None = None
-    own_paths: frozenset[str]
     relay: CohostedApi | None = None  # forwards health and metrics requests to the main process
-    domains: tuple[str, ...]
 
-    def refuses(self, scope: Scope) -> bool:
-        return self.pipeline.refuses(scope)  # only S3 accepts uploads
+    def __init__(
+        self,
+        services: Services,
+        pipeline: S3Pipeline,
+        health: Health,
+        metrics: RequestMetrics,
+        domains: tuple[str, ...],
+    ) -> None:
+        super().__init__(title="Holdfast S3", docs_url=None, redoc_url=None, openapi_url=None)
+        self.services = services
+        self.pipeline = pipeline
+        self.rejects_early = pipeline.rejects_early  # only S3 accepts uploads
+        self.local_client = LocalS3Client(services)  # for the console and the admin APIs
+        self._domains = domains
+        _add_health(self, health)
+
+        # The /minio/ paths keep existing MinIO scrape configurations working.
+        @self.get("/metrics")
+        @self.get("/minio/v2/metrics/cluster")
+        @self.get("/minio/v2/metrics/node")
+        async def render_metrics() -> Response:
+            return Response(metrics.render(), media_type=METRICS_TYPE)
+
+        self.own_paths = frozenset(route.path for route in self.routes if isinstance(route, Route))
+        self.mount("/", pipeline)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http" and not (
@@ -90,7 +109,7 @@ class S3App(FastAPI):
     def _names_bucket(self, scope: Scope) -> bool:
         host = next((value for name, value in scope["headers"] if name == b"host"), b"")
         name = host.decode("latin-1")
-        return any(virtual_hosted_bucket(name, domain) for domain in self.domains)
+        return any(virtual_hosted_bucket(name, domain) for domain in self._domains)
 
 
 def _is_signed(scope: Scope) -> bool:
@@ -116,7 +135,7 @@ def create_app(
     health: Health,
     guard: Guard,
     *,
-    log: Any = None,
+    log: Log | None = None,
     trace: RingBuffer[TracedRequest] | None = None,
     request_bytes: int | None = None,
 ) -> S3App:
@@ -127,16 +146,6 @@ def create_app(
     missing, unknown = policy_names() - S3_OPERATIONS.keys(), S3_OPERATIONS.keys() - policy_names()
     assert not missing and not unknown, f"S3_OPERATIONS: missing {missing}, unknown {unknown}"
     domain, website_domain = settings.domain or "", settings.website_domain or ""
-    app = S3App(title="Holdfast S3", docs_url=None, redoc_url=None, openapi_url=None)
-    _add_health(app, health)
-
-    # The /minio/ paths keep existing MinIO scrape configurations working.
-    @app.get("/metrics")
-    @app.get("/minio/v2/metrics/cluster")
-    @app.get("/minio/v2/metrics/node")
-    async def render_metrics() -> Response:
-        return Response(metrics.render(), media_type=METRICS_TYPE)
-
     services = Services(
         get_store=store,
         get_identity=identity,
@@ -145,7 +154,6 @@ def create_app(
         clock=clock,
         rng=rng,
         region=settings.region,
-        domain=domain,
         website_domain=website_domain,
         webhooks=frozenset(settings.webhooks),
         replication_targets=frozenset(settings.replication_targets),
@@ -155,7 +163,7 @@ def create_app(
         trusted_proxies=settings.trusted_proxies,
     )
     router = Router((*OPERATIONS, *PAGES, *CONTROL), domain, website_domain)
-    app.pipeline = S3Pipeline(
+    pipeline = S3Pipeline(
         services,
         router,
         guard,
@@ -165,12 +173,7 @@ def create_app(
         log,
         trace,
     )
-    app.services = services
-    app.local_client = LocalS3Client(services)
-    app.domains = (domain, website_domain)
-    app.own_paths = frozenset(route.path for route in app.routes if isinstance(route, Route))
-    app.mount("/", app.pipeline)
-    return app
+    return S3App(services, pipeline, health, metrics, (domain, website_domain))
 
 
 def _add_health(app: FastAPI, health: Health) -> None:

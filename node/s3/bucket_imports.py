@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Protocol
 
 import msgspec
 
@@ -26,6 +25,8 @@ from node.model.protection import OBJECT_LOCK
 from node.objects.store import ObjectStore
 from node.s3 import imported_settings as foreign
 from node.s3.imported_settings import SettingKind, UnsupportedSetting
+from node.s3.local_client import LocalS3Client
+from node.s3.types import Services
 
 _VERSIONING, _LOCK = "versioning.xml", "object-lock.xml"
 # The file, its setting and its title, in the order in which they depend on each other.
@@ -53,25 +54,25 @@ class _Quota(msgspec.Struct):
     requests: int = 0
 
 
-class DryRunStore:
-    """Wraps the object store and keeps all bucket changes in memory."""
+class DryRunStore(ObjectStore):
+    """An object store that keeps bucket changes in memory. `client` runs S3 operations against it."""
 
-    def __init__(self, store: ObjectStore) -> None:
-        self._store = store
-        self.buckets: dict[str, BucketInfo] = {}
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._store, name)
+    def __init__(self, services: Services) -> None:
+        self._store = services.store
+        super().__init__(self._store.cases)
+        self.drafts: dict[str, BucketInfo] = {}
+        self.client = LocalS3Client(replace(services, get_store=lambda: self))
 
     def log_access(self, bucket: str, line: object) -> None:
         """Logs nothing, because a draft changes nothing."""
 
     async def head_bucket(self, bucket: str, *, deadline: float) -> BucketInfo:
-        if bucket not in self.buckets:
-            self.buckets[bucket] = await self._store.head_bucket(bucket, deadline=deadline)
-        return self.buckets[bucket]
+        if bucket not in self.drafts:
+            self.drafts[bucket] = await self._store.head_bucket(bucket, deadline=deadline)
+        return self.drafts[bucket]
 
-    known_bucket = head_bucket
+    async def known_bucket(self, bucket: str, *, deadline: float) -> BucketInfo:
+        return await self.head_bucket(bucket, deadline=deadline)
 
     async def create_bucket(
         self, bucket: str, owner: str, *, settings: Mapping[str, str] = NO_SETTINGS, deadline: float
@@ -79,7 +80,7 @@ class DryRunStore:
         made = BucketInfo(
             name=bucket, created_s=0, generation=0, owner=owner, settings={**settings}
         )
-        self.buckets[bucket] = made
+        self.drafts[bucket] = made
         return made
 
     async def configure_bucket(
@@ -93,8 +94,8 @@ class DryRunStore:
         info = await self.head_bucket(bucket, deadline=deadline)
         settings = dict(info.settings)
         change(settings)
-        self.buckets[bucket] = replace(info, settings=settings, generation=info.generation + 1)
-        return self.buckets[bucket]
+        self.drafts[bucket] = replace(info, settings=settings, generation=info.generation + 1)
+        return self.drafts[bucket]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -157,38 +158,35 @@ def parse_quota(files: Mapping[str, str]) -> Quota:
     return Quota(size_bytes=quota.size or quota.quota or 0)
 
 
-class BucketClient(Protocol):
-    """The bucket operations of node.s3.local_client that an import uses."""
-
-    async def create_bucket(
-        self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
-    ) -> BucketInfo: ...
-    async def configure(
-        self,
-        scope: Scope,
-        caller: Caller,
-        operation: str,
-        bucket: str,
-        document: bytes,
-        *,
-        deadline: float,
-    ) -> None: ...
+async def import_settings(
+    services: Services,
+    scope: Scope,
+    caller: Caller,
+    archive: bytes,
+    options: ImportOptions,
+    *,
+    dry_run: bool,
+    deadline: float,
+) -> ImportResult:
+    importer = BucketImporter(DryRunStore(services), scope, caller, options, deadline)
+    await importer.stage(archive)
+    if not dry_run:
+        await importer.commit(services.store)
+    return ImportResult(done=tuple(importer.done), lost=tuple(importer.lost))
 
 
 class BucketImporter:
-    """Stages an import in a DryRunStore and then commits it. `client` must operate on `draft`."""
+    """Stages an import in a DryRunStore and then commits it."""
 
     def __init__(
         self,
         draft: DryRunStore,
-        client: BucketClient,
         scope: Scope,
         caller: Caller,
         options: ImportOptions,
         deadline: float,
     ) -> None:
         self._draft = draft
-        self._client = client
         self._scope = scope
         self._caller = caller
         self._options = options
@@ -204,17 +202,15 @@ class BucketImporter:
         ambiguous = set() if self._options.all_locked else _ambiguous_buckets(buckets)
         for bucket, files in buckets.items():
             await self._open(bucket)
-            if bucket in ambiguous:
-                await self._take_files(bucket, self._without_lock(bucket, files))
-            else:
-                await self._take_files(bucket, files)
+            kept = self._without_lock(bucket, files) if bucket in ambiguous else files
+            await self._take_files(bucket, kept)
 
     async def _open(self, bucket: str) -> None:
         try:
             self._before[bucket] = await self._draft.head_bucket(bucket, deadline=self._deadline)
         except NoSuchBucket:
             self._before[bucket] = None
-            await self._client.create_bucket(
+            await self._draft.client.create_bucket(
                 self._scope, self._caller, bucket, deadline=self._deadline
             )
             self.done.append(f"bucket {bucket}")
@@ -223,7 +219,7 @@ class BucketImporter:
         """Drops the ambiguous files. Enabling Object Lock cannot be undone, so it is not done on a guess."""
         if _is_suspended(files):
             return {name: text for name, text in files.items() if name != _LOCK}
-        if OBJECT_LOCK not in self._draft.buckets[bucket].settings:
+        if OBJECT_LOCK not in self._draft.drafts[bucket].settings:
             self.lost.append(
                 f"versions and object lock of {bucket}: the archive marks every bucket as locked, which some MinIO "
                 "releases do whatever is set. Add --all-locked if that is true; otherwise enable them yourself"
@@ -255,20 +251,25 @@ class BucketImporter:
     async def _take(
         self, what: str, bucket: str, work: Awaitable[list[UnsupportedSetting]]
     ) -> None:
-        settings = self._draft.buckets[bucket].settings
+        settings = self._draft.drafts[bucket].settings
         try:
             self.lost += [f"{what}: {loss.reason}" for loss in await work]
         except ClientError as error:
             self.lost.append(f"{what}: {error}")
-        if self._draft.buckets[bucket].settings != settings:
+        if self._draft.drafts[bucket].settings != settings:
             self.done.append(what)
 
     async def _apply(
         self, bucket: str, setting: SettingKind, text: bytes, of_minio: bool
     ) -> list[UnsupportedSetting]:
         async def put(operation: str, document: bytes) -> None:
-            await self._client.configure(
-                self._scope, self._caller, operation, bucket, document, deadline=self._deadline
+            await self._draft.client.perform(
+                self._scope,
+                self._caller,
+                operation,
+                bucket,
+                document=document,
+                deadline=self._deadline,
             )
 
         if setting is foreign.POLICY:
@@ -282,7 +283,7 @@ class BucketImporter:
         return losses
 
     def _need_key(self, bucket: str) -> None:
-        name = self._draft.buckets[bucket].settings.get(DEFAULT_ENCRYPTION, "").partition(" ")[2]
+        name = self._draft.drafts[bucket].settings.get(DEFAULT_ENCRYPTION, "").partition(" ")[2]
         if not name or name in self._options.master_keys or name in self._new_keys:
             return
         if self._options.create_key is None:
@@ -292,7 +293,7 @@ class BucketImporter:
 
     async def _limit(self, bucket: str, files: Mapping[str, str]) -> list[UnsupportedSetting]:
         wanted = parse_quota(files)
-        if wanted.size_bytes and wanted != quota_of(self._draft.buckets[bucket].settings):
+        if wanted.size_bytes and wanted != quota_of(self._draft.drafts[bucket].settings):
             if not self._options.quotas:
                 raise AuthError(
                     "AccessDenied", "Access Denied: admin:SetBucketQuota is not allowed"
@@ -313,7 +314,7 @@ class BucketImporter:
             assert self._options.create_key is not None
             await self._options.create_key(name)
         for bucket, before in self._before.items():
-            after = self._draft.buckets[bucket].settings
+            after = self._draft.drafts[bucket].settings
             if before is None:
                 await store.create_bucket(
                     bucket, self._caller.owner, settings=after, deadline=self._deadline

@@ -12,7 +12,7 @@ ENFORCED, PREFERRED, WRITER = "BucketOwnerEnforced", "BucketOwnerPreferred", "Ob
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BucketRules:
-    """The owner, ACL, policy, CORS rules and Block Public Access flags of one generation of a bucket."""
+    """The owner, ACL, policy, CORS rules and Block Public Access flags of a bucket, ready for evaluation."""
 
     generation: int = 0
     owner: str = ""

@@ -10,8 +10,9 @@ from dataclasses import dataclass
 from xml.etree.ElementTree import Element
 
 from node.errors import CodedError
+from node.http.asgi import Headers
 from node.s3.messages import grammar, xml_bodies
-from node.s3.messages.codec import Headers, text_header
+from node.s3.messages.codec import text_header
 
 # A signed query parameter of a presigned URL. It allows one origin to use the URL regardless of the bucket's CORS
 # rules. The console uses it for its own origin.

@@ -111,7 +111,7 @@ _UNAVAILABLE: tuple[tuple[type[node_errors.Unavailable], str, str], ...] = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ErrorResponse:
-    """An error as the client sees it. `details` become elements of the document."""
+    """The code, HTTP status and message of an S3 error response. `details` become elements of the document."""
 
     code: str
     status: int
@@ -193,7 +193,7 @@ def translate(error: BaseException) -> ErrorResponse:
     )
 
 
-def retry_headers(seconds: int) -> list[tuple[bytes, bytes]]:
+def retry_headers(seconds: int) -> Headers:
     """Returns the retry delay headers, or none for 0. AWS SDKs read only x-amz-retry-after, in milliseconds."""
     if not seconds:
         return []

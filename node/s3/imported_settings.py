@@ -26,7 +26,7 @@ Put = Callable[[str, bytes], Awaitable[object]]
 
 @dataclass(frozen=True, slots=True)
 class SettingKind:
-    """One kind of bucket configuration.
+    """A kind of bucket configuration that can be imported, such as lifecycle rules or CORS.
 
     `name` is what an operator passes to accept its loss. `query` is its S3 subresource, `root` the root element of its
     document, and `sign` the path of an element that only a document with content has. `operation` applies it here; it
@@ -142,7 +142,7 @@ CRITICAL = frozenset({VERSIONING.name, OBJECT_LOCK.name, ENCRYPTION.name})
 
 @dataclass(frozen=True, slots=True)
 class UnsupportedSetting:
-    """A setting, or a part of one, that is not carried over. `name` is one of LOSS_NAMES."""
+    """A bucket setting, or a part of one, that cannot be imported. `name` is one of LOSS_NAMES."""
 
     name: str
     title: str
@@ -168,7 +168,7 @@ def parse(data: bytes) -> Element:
 
 
 def has_settings(setting: SettingKind, root: Element) -> bool:
-    """Returns whether the document sets anything. Servers also answer with empty documents."""
+    """Returns whether the document sets anything. Servers also return empty documents."""
     if setting is ACL:
         # Garage names no owner, and lists the permissions of its access keys as grants.
         owner = root.findtext("Owner/ID")

@@ -9,8 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from dataclasses import replace
-from typing import TypeVar, cast
+from typing import TypeVar
 
 from iam.claim import Authentication, AuthKind
 from iam.errors import AuthError
@@ -18,18 +17,15 @@ from node.errors import CodedError, HoldfastError
 from node.http.asgi import Message, Receive, Scope, with_receive_timeout
 from node.http.proxies import client_origin
 from node.identity.callers import Authenticated, Caller
-from node.model.bucket_import import ImportOptions
 from node.model.buckets import BucketInfo
 from node.model.encryption import key_name
 from node.model.listings import Listing
 from node.model.names import check_bucket_name, check_key
 from node.model.objects import MetadataEdit, ObjectReader
-from node.objects.store import ObjectStore
 from node.observe.log import request_id as request_ids
 from node.s3 import errors
 from node.s3.access_log import format_log_line
 from node.s3.authorization import acl
-from node.s3.bucket_imports import BucketImporter, DryRunStore, ImportResult
 from node.s3.handlers import objects, rewrite_in_place
 from node.s3.handlers.buckets import delete as delete_bucket
 from node.s3.handlers.buckets import owner_visibility_filter
@@ -56,10 +52,10 @@ RequestHandler = Callable[[Request], Awaitable[T]]
 
 
 class LocalS3Client:
-    """Runs S3 operations for `caller`, whose HTTP request is `scope`. Methods raise the operations' errors."""
+    """Runs S3 operations in process on behalf of an authenticated `caller`, whose HTTP request is `scope`."""
 
     def __init__(self, services: Services) -> None:
-        self._services = services
+        self.services = services
 
     # ---- buckets --------------------------------------------------------------------------------------
     async def buckets(
@@ -79,11 +75,11 @@ class LocalS3Client:
         # The condition keys of a top-level listing.
         request.context = {**request.context, "s3:prefix": "", "s3:delimiter": "/"}
         mine, seen = owner_visibility_filter(request), []
-        for number, info in enumerate(await self._services.store.list_buckets(deadline=deadline)):
+        for number, info in enumerate(await self.services.store.list_buckets(deadline=deadline)):
             if number % _YIELD_EVERY == _YIELD_EVERY - 1:
                 await asyncio.sleep(0)
             if mine(info.owner):
-                looks_in = await self._services.access.may_list(request, info)
+                looks_in = await self.services.access.may_list(request, info)
                 if looks_in or knows_all:
                     seen.append((info, looks_in))
         return tuple(seen)
@@ -92,13 +88,12 @@ class LocalS3Client:
         self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
     ) -> BucketInfo:
         request = self._request("CreateBucket", scope, caller, bucket, deadline=deadline)
-        create = self._services.store.create_bucket
+        create = self.services.store.create_bucket
         return await self._do(request, lambda _: create(bucket, caller.owner, deadline=deadline))
 
     async def delete_bucket(
         self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
     ) -> None:
-        """Deletes an empty bucket."""
         request = self._request("DeleteBucket", scope, caller, bucket, deadline=deadline)
         await self._do(request, delete_bucket)
 
@@ -107,14 +102,14 @@ class LocalS3Client:
     ) -> BucketInfo:
         """Returns the bucket's current settings to a caller who is allowed HeadBucket."""
         request = self._request("HeadBucket", scope, caller, bucket, deadline=deadline)
-        head = self._services.store.head_bucket
+        head = self.services.store.head_bucket
         return await self._do(request, lambda _: head(bucket, deadline=deadline))
 
     async def is_public(self, info: BucketInfo, *, deadline: float) -> bool:
         """Returns whether the bucket's policy or ACL grants public access that Block Public Access does not stop."""
         if info.settings:
             await asyncio.sleep(0)  # a list of buckets may parse thousands of policies
-        rules = await self._services.access.rules_of(info, deadline=deadline)
+        rules = await self.services.access.rules_of(info, deadline=deadline)
         by_policy = rules.policy_is_public and "RestrictPublicBuckets" not in rules.blocked
         acls_count = rules.acls_in_force and "IgnorePublicAcls" not in rules.blocked
         return by_policy or (acls_count and acl.is_public(rules.acl))
@@ -164,40 +159,6 @@ class LocalS3Client:
         request.headers |= headers
         request.document = document
         return await self._do(request, row.handler)
-
-    async def configure(
-        self,
-        scope: Scope,
-        caller: Caller,
-        operation: str,
-        bucket: str,
-        document: bytes,
-        *,
-        deadline: float,
-    ) -> None:
-        """Runs a configuration operation, such as PutBucketPolicy, with the given document."""
-        await self.perform(scope, caller, operation, bucket, document=document, deadline=deadline)
-
-    async def import_settings(
-        self,
-        scope: Scope,
-        caller: Caller,
-        archive: bytes,
-        options: ImportOptions,
-        *,
-        dry_run: bool,
-        deadline: float,
-    ) -> ImportResult:
-        """Imports an archive from `mc admin cluster bucket export`; see node.s3.bucket_imports."""
-        services = self._services
-        draft = DryRunStore(services.store)
-        store = cast(ObjectStore, draft)
-        client = LocalS3Client(replace(services, get_store=lambda: store))
-        importer = BucketImporter(draft, client, scope, caller, options, deadline)
-        await importer.stage(archive)
-        if not dry_run:
-            await importer.commit(services.store)
-        return ImportResult(done=tuple(importer.done), lost=tuple(importer.lost))
 
     # ---- objects --------------------------------------------------------------------------------------
     async def objects(
@@ -317,7 +278,7 @@ class LocalS3Client:
     async def _do(self, request: Request, handler: RequestHandler[T]) -> T:
         """Authorizes and runs the handler, and records the outcome in the bucket's access log."""
         assert request.operation is not None
-        clock, code, status, sent_bytes = self._services.clock, "", 200, 0
+        clock, code, status, sent_bytes = self.services.clock, "", 200, 0
         began = clock.monotonic()
         try:
             await authorize(request, request.operation)
@@ -360,8 +321,9 @@ class LocalS3Client:
         if _ROWS[name].level is not ResourceLevel.SERVICE:
             check_bucket_name(bucket)
             check_key(key)
-        services = self._services
+        services = self.services
         client_ip, scheme = client_origin(scope, services.trusted_proxies)
+        given = header_map(scope["headers"])
         request = Request(
             method=_ROWS[name].method,
             raw_path=scope["path"].encode(),
@@ -372,15 +334,15 @@ class LocalS3Client:
             request_id=request_ids.get() or services.rng.bytes(8).hex().upper(),
             client_ip=client_ip,
             scheme=scheme,
+            headers={header: given[header] for header in _SAME_HEADERS if header in given},
+            bucket=bucket,
+            key=key,
+            operation=_ROWS[name],
+            deadline=deadline,
+            auth=Authenticated(caller=caller, verification=None, auth=_ALREADY_AUTHENTICATED),
+            caller=caller,
         )
-        request.store = request.services.store
-        given = header_map(scope["headers"])
-        request.headers = {header: given[header] for header in _SAME_HEADERS if header in given}
-        request.bucket, request.key = bucket, key
-        request.operation = _ROWS[name]
-        request.deadline = deadline
-        request.auth = Authenticated(caller=caller, verification=None, auth=_ALREADY_AUTHENTICATED)
-        request.caller = caller
+        request.store = services.store
         return request
 
 

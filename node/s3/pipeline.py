@@ -14,7 +14,6 @@ import hashlib
 from collections.abc import Awaitable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any
 
 from iam.sigv4 import RequestParts
 from node import limits
@@ -36,7 +35,7 @@ from node.http.asgi import (
 from node.http.proxies import client_origin
 from node.model.objects import ObjectReader
 from node.observe import audit
-from node.observe.log import get_logger
+from node.observe.log import Log, get_logger
 from node.observe.log import request_id as request_ids
 from node.observe.metrics.requests import RequestMetrics
 from node.observe.ring_buffers import RingBuffer, TracedRequest
@@ -56,7 +55,6 @@ from node.s3.types import BodyKind, Operation, Reply, Request, Services
 SLOW_REQUEST_S = 3.0  # slower requests are logged even if they succeed
 SLOW_BYTES_PER_S = 4 * limits.MIB  # a transfer gets additional time at this rate
 _SERVER = (b"Server", b"Holdfast")
-_SDK_CHECKSUM = "x-amz-sdk-checksum-algorithm"
 _QUIET = frozenset({304, 404, 412, 416})
 
 
@@ -65,7 +63,7 @@ class BrokenBody(Exception):
 
 
 class S3Pipeline:
-    """The raw ASGI application of the S3 layer."""
+    """The ASGI application that routes, admits, authenticates and answers S3 requests."""
 
     def __init__(
         self,
@@ -75,7 +73,7 @@ class S3Pipeline:
         bounds_s: Mapping[str, float],
         metrics: RequestMetrics,
         memory_bytes: int,
-        log: Any = None,
+        log: Log | None = None,
         trace: RingBuffer[TracedRequest] | None = None,
     ) -> None:
         """`bounds_s` maps each operation's policy name to its timeout. `memory_bytes` is the memory for all
@@ -88,25 +86,15 @@ class S3Pipeline:
         self._metrics = metrics
         self._log = log if log is not None else get_logger("s3")
         self._trace = trace if trace is not None else RingBuffer(limits.RECENT_REQUESTS)
-        self._admission = Admission(services.clock, metrics, memory_bytes)
+        self.admission = Admission(services.clock, metrics, memory_bytes)
         self._host_header = (b"x-amz-id-2", services.host_id.encode("ascii"))
 
-    @property
-    def waiting(self) -> int:
-        """The number of requests waiting for a permit."""
-        return self._admission.waiting
-
-    @property
-    def slow_clients(self) -> int:
-        """The number of clients that are slow enough to be evicted."""
-        return self._admission.slow_clients
-
-    def refuses(self, scope: Scope) -> bool:
+    def rejects_early(self, scope: Scope) -> bool:
         """Returns whether this is a large upload that admission control would reject immediately."""
         return (
             scope["method"] == "PUT"
             and _length(dict(scope["headers"]).get(b"content-length", b"")) > limits.MIB
-            and self._admission.would_reject(TrafficClass.UPLOAD, limits.UPLOAD_BYTES)
+            and self.admission.would_reject(TrafficClass.UPLOAD, limits.UPLOAD_BYTES)
         )
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -141,7 +129,7 @@ class S3Pipeline:
             operation = self._router.route(request)
             name = operation.name if operation.implemented else "NotImplemented"
             if REJECTED_EARLY in extensions:
-                raise self._admission.refusal(TrafficClass.UPLOAD)
+                raise self.admission.refusal(TrafficClass.UPLOAD)
             await self._admitted(request, operation, responder, began)
         except asyncio.CancelledError:
             # The shutdown grace period has expired.
@@ -169,7 +157,7 @@ class S3Pipeline:
     async def _admitted(
         self, request: Request, operation: Operation, responder: Responder, began: float
     ) -> None:
-        admission = self._admission
+        admission = self.admission
         size_bytes = _announced(request)
         client = await admission.enter(*classify(operation, size_bytes), size_bytes)
         name = operation.name if operation.implemented else "NotImplemented"
@@ -259,7 +247,7 @@ class S3Pipeline:
                 request.auth.auth,
                 request.auth.verification,
                 max_bytes=limits.MAX_XML_BYTES,
-                wanted_algorithm=checksum_algorithm(headers.get(_SDK_CHECKSUM, ""), _SDK_CHECKSUM),
+                wanted_algorithm=checksum_algorithm(headers, "x-amz-sdk-checksum-algorithm"),
             )
         except CodedError as error:
             if error.code != "EntityTooLarge":
@@ -287,7 +275,7 @@ class S3Pipeline:
         if max(size, reading.min_memory_bytes) > limits.SMALL_BODY_BYTES:
             assert responder.client is not None
             try:
-                await self._admission.move(
+                await self.admission.move(
                     responder.client, TrafficClass.DOWNLOAD, reading.min_memory_bytes, size
                 )
             except BaseException:
@@ -383,7 +371,8 @@ class S3Pipeline:
         began: float,
     ) -> None:
         seconds = self._services.clock.monotonic() - began
-        first = responder.first_byte_at
+        first_byte_s = responder.first_byte_at - began if responder.first_byte_at else None
+        code = fault.code if fault else ""
         if request.bucket and (request.known is None or request.known.settings):
             with suppress(HoldfastError):  # there is no access log before the cluster is ready
                 self._services.store.log_access(
@@ -392,21 +381,19 @@ class S3Pipeline:
                         request,
                         info,
                         status=responder.status,
-                        code=fault.code if fault else "",
+                        code=code,
                         sent_bytes=responder.sent_bytes,
                         seconds=seconds,
-                        first_byte_s=first - began if first else None,
+                        first_byte_s=first_byte_s,
                     ),
                 )
-        self._metrics.request(
-            name, responder.status or 499, seconds, first - began if first else None
-        )
+        self._metrics.request(name, responder.status or 499, seconds, first_byte_s)
         slow = seconds > SLOW_REQUEST_S and seconds > _usual_s(request, responder)
         if audit.current_record.get() is not None:
             if request.caller is not None:
                 audit.set_caller(request.caller.principal.arn, request.caller.access_key)
             audit.set_action(f"s3:{name}")
-            code, sent = fault.code if fault else "", responder.sent_bytes
+            sent = responder.sent_bytes
             audit.set_result(request.request_id, responder.status, error=code, sent_bytes=sent)
         self._trace.add(
             TracedRequest(
@@ -415,7 +402,7 @@ class S3Pipeline:
                 name,
                 request.bucket[: limits.RECENT_BUCKET_CHARACTERS],
                 responder.status,
-                fault.code if fault else "",
+                code,
                 seconds,
                 request.client_ip,
                 slow,
@@ -431,7 +418,7 @@ class S3Pipeline:
             "request",
             operation=name,
             status=responder.status,
-            code=fault.code if fault else "",
+            code=code,
             reason=fault.reason if fault else "",
             seconds=round(seconds, 6),
             request_id=request.request_id,

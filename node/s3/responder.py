@@ -7,7 +7,7 @@ from collections.abc import Coroutine
 from typing import Any
 
 from node import limits
-from node.http.asgi import Send
+from node.http.asgi import Headers, Send
 from node.observe.metrics.requests import RequestMetrics
 from node.s3.admission import Permit
 from node.s3.types import Reply
@@ -24,9 +24,7 @@ class Responder:
         "_common", "_head", "_metrics", "_send", "client", "first_byte_at", "is_late", "sent_bytes", "status",
     )  # fmt: skip
 
-    def __init__(
-        self, send: Send, common: list[tuple[bytes, bytes]], head: bool, metrics: RequestMetrics
-    ) -> None:
+    def __init__(self, send: Send, common: Headers, head: bool, metrics: RequestMetrics) -> None:
         self._send = send
         self._metrics = metrics
         self._common = common
@@ -57,7 +55,7 @@ class Responder:
                 blank = _DECLARATION
             await self._send({"type": "http.response.body", "body": blank, "more_body": True})
 
-    async def whole(self, status: int, headers: list[tuple[bytes, bytes]], body: bytes) -> None:
+    async def whole(self, status: int, headers: Headers, body: bytes) -> None:
         if self.is_late:  # clients also look for an error document in a 200 response
             body = body.removeprefix(_DECLARATION)
             await self._send({"type": "http.response.body", "body": body, "more_body": False})
@@ -71,7 +69,7 @@ class Responder:
         )
         self.sent_bytes = self._metrics.sent(len(body))
 
-    async def start(self, status: int, headers: list[tuple[bytes, bytes]]) -> None:
+    async def start(self, status: int, headers: Headers) -> None:
         self.status = status
         await self._send(
             {

@@ -10,31 +10,24 @@ from urllib.parse import quote
 
 from iam.model import canonical_id, owner_display_name
 from node.errors import CodedError
+from node.http.asgi import Headers
 from node.model.replication import status
 from node.model.versions import NULL, client_visible_id, is_native_id, is_source_id
 from node.protocol.record import Record
 from node.remote_s3.object_metadata import original_header_text
 from node.s3.messages import codec
-from node.s3.messages.codec import Headers, text_header
+from node.s3.messages.codec import text_header
 from node.s3.messages.encryption import encryption_headers
 from node.s3.types import Request
 from node.xml_writer import EMPTY, Xml, element, fields, join
 
-_OVERRIDES = (
-    "cache-control",
-    "content-disposition",
-    "content-encoding",
-    "content-language",
-    "content-type",
-    "expires",
-)
-# S3's capitalization. Other headers are sent as they were stored.
+# The headers that a response-* query parameter overrides, in S3's capitalization. Others are sent as stored.
 _SPELLED = {
-    "content-type": b"Content-Type",
     "cache-control": b"Cache-Control",
     "content-disposition": b"Content-Disposition",
     "content-encoding": b"Content-Encoding",
     "content-language": b"Content-Language",
+    "content-type": b"Content-Type",
     "expires": b"Expires",
 }
 
@@ -117,7 +110,7 @@ def _overrides(request: Request) -> dict[str, str]:
     assert request.caller is not None
     found = {
         name: request.query[f"response-{name}"]
-        for name in _OVERRIDES
+        for name in _SPELLED
         if f"response-{name}" in request.query
     }
     if found and request.caller.anonymous:
@@ -126,6 +119,11 @@ def _overrides(request: Request) -> dict[str, str]:
             "Request specific response headers cannot be used for anonymous GET requests.",
         )
     return found
+
+
+def object_url(request: Request) -> str:
+    path = request.key if request.virtual_host else f"{request.bucket}/{request.key}"
+    return f"{request.scheme}://{request.host}/{quote(path)}"
 
 
 @lru_cache(maxsize=1024)
@@ -148,7 +146,6 @@ def requested_version(version_id: str | None) -> str:
 
 
 def version_and_encryption_headers(record: Record) -> Headers:
-    """Returns the version id and encryption headers that every response about an object has."""
     return [*encryption_headers(record.system), *version_header(record)]
 
 

@@ -105,13 +105,15 @@ def header_map(header_list: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class _Candidates:
-    """The operations of one level and method, most specific first."""
+    """The operations that share a resource level and an HTTP method, most specific first."""
 
     rows: tuple[Operation, ...]
     plain: tuple[Operation, ...]  # those without required query parameters
 
 
 class Router:
+    """Selects the S3 operation that an HTTP request calls."""
+
     def __init__(
         self, operations: Iterable[Operation], domain: str, website_domain: str = ""
     ) -> None:

@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import Any, Protocol
 
 from node.guard.bulkhead import Bulkhead
-from node.http.asgi import Receive, ReceiveInto
+from node.http.asgi import Headers, Receive, ReceiveInto
 from node.identity.callers import Authenticated, Caller
 from node.identity.service import Identity
 from node.model.buckets import BucketInfo
@@ -32,6 +32,8 @@ class ResourceLevel(StrEnum):
 
 
 class BodyKind(StrEnum):
+    """What an operation transfers in its request or response body."""
+
     NONE = "none"
     XML = "xml"  # a small document, read before the handler runs
     PAYLOAD = "payload"  # object data, streamed in
@@ -51,7 +53,7 @@ class Access(Protocol):
     async def check_expected(self, request: Request, bucket: str, expected: str) -> None: ...
     async def may_list(self, request: Request, info: BucketInfo) -> bool: ...
     async def is_bucket_visible(self, request: Request, info: BucketInfo) -> bool: ...
-    async def cors_headers(self, request: Request) -> list[tuple[bytes, bytes]]: ...
+    async def cors_headers(self, request: Request) -> Headers: ...
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -65,7 +67,6 @@ class Services:
     clock: Clock
     rng: Rng
     region: str
-    domain: str
     website_domain: str
     webhooks: frozenset[str]
     replication_targets: frozenset[str]
@@ -87,79 +88,36 @@ class Services:
         return self.make_access(self.store, self.identity)
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Request:
     """One S3 request, filled in by routing and then by authentication. Header names are in lower case."""
 
-    __slots__ = (
-        "auth",
-        "bucket",
-        "caller",
-        "client_ip",
-        "common",
-        "context",
-        "deadline",
-        "document",
-        "header_list",
-        "headers",
-        "host",
-        "key",
-        "known",
-        "method",
-        "operation",
-        "query",
-        "raw_path",
-        "raw_query",
-        "receive",
-        "receive_into",
-        "request_id",
-        "scheme",
-        "services",
-        "store",
-        "tls_version",
-        "virtual_host",
-    )
-
-    def __init__(
-        self,
-        *,
-        method: str,
-        raw_path: bytes,
-        raw_query: bytes,
-        header_list: list[tuple[bytes, bytes]],
-        receive: Receive,
-        services: Services,
-        request_id: str,
-        client_ip: str,
-        scheme: str,
-        tls_version: str = "",
-        receive_into: ReceiveInto | None = None,
-    ) -> None:
-        self.method = method
-        self.raw_path = raw_path
-        self.raw_query = raw_query
-        self.header_list = header_list
-        self.headers: dict[str, str] = {}
-        self.query: dict[str, str] = {}
-        self.receive = receive
-        self.receive_into = receive_into
-        self.services = services
-        self.store: ObjectStore  # set after routing, because a node that is not ready has none
-        self.request_id = request_id
-        self.client_ip = client_ip
-        self.scheme = scheme
-        self.tls_version = tls_version
-        self.host = ""
-        self.bucket = ""
-        self.key = ""
-        self.virtual_host = False
-        self.known: BucketInfo | None = None  # cached by `info`
-        self.operation: Operation | None = None
-        self.deadline = 0.0
-        self.auth: Authenticated | None = None
-        self.caller: Caller | None = None
-        self.document = b""
-        self.context: dict[str, Any] = {}
-        self.common: list[tuple[bytes, bytes]] = []  # headers for any response, including errors
+    method: str
+    raw_path: bytes
+    raw_query: bytes
+    header_list: Headers
+    receive: Receive
+    services: Services
+    request_id: str
+    client_ip: str
+    scheme: str
+    tls_version: str = ""
+    receive_into: ReceiveInto | None = None
+    store: ObjectStore = field(init=False)  # set after routing: a node that is not ready has none
+    headers: dict[str, str] = field(default_factory=dict)
+    query: dict[str, str] = field(default_factory=dict)
+    host: str = ""
+    bucket: str = ""
+    key: str = ""
+    virtual_host: bool = False
+    known: BucketInfo | None = None  # the bucket, once it has been read
+    operation: Operation | None = None
+    deadline: float = 0.0
+    auth: Authenticated | None = None
+    caller: Caller | None = None
+    document: bytes = b""
+    context: dict[str, Any] = field(default_factory=dict)
+    common: Headers = field(default_factory=list)  # headers for any response, including errors
 
     @property
     def owner(self) -> str:
@@ -182,14 +140,14 @@ class Request:
 
 @dataclass(slots=True)
 class Reply:
-    """Status, headers and either a body or an open object to stream.
+    """A handler's response: a status, headers and either a body or an open object to stream.
 
     The pipeline adds request id, server and date, and Content-Length for `body`; with `reading` the
     handler gives Content-Length itself.
     """
 
     status: int = 200
-    headers: list[tuple[bytes, bytes]] = field(default_factory=list)
+    headers: Headers = field(default_factory=list)
     body: bytes = b""
     reading: ObjectReader | None = None
 
@@ -199,7 +157,7 @@ Handler = Callable[[Request], Awaitable[Reply]]
 
 @dataclass(frozen=True, kw_only=True)
 class Operation:
-    """One entry of the operation table.
+    """The definition of an S3 operation: its route, permission and handler.
 
     `query` and `headers` are required for a match (a key, or key=value); `optional` lists its other query
     parameters. `policy` is its name in node.guard.policy.S3_OPERATIONS. `note` appears in the compatibility page.

@@ -53,7 +53,7 @@ class Redirect:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """One RoutingRule. `error` is the HTTP status that it applies to, or 0 if it applies before the lookup."""
+    """A redirect rule. `error` is the HTTP status that it applies to, or 0 if it applies before the lookup."""
 
     prefix: str
     error: int
@@ -70,7 +70,6 @@ class WebsiteConfig:
     rules: tuple[Rule, ...] = ()
 
     def rule(self, key: str, error: int) -> Rule | None:
-        """Returns the first matching rule."""
         fits = (rule for rule in self.rules if rule.error == error and key.startswith(rule.prefix))
         return next(fits, None)
 

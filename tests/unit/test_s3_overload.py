@@ -82,7 +82,8 @@ def test_requests_beyond_the_queue_limit_are_shed(
         first = [pool.submit(wire.ask, "HEAD", "/bucket/k") for _ in range(2)]
         held.until(2)
         waits = pool.submit(wire.ask, "HEAD", "/bucket/k")
-        wait_for("a queued request", lambda: world.app.pipeline.waiting == 1, 10, 0.01)
+        queues = world.app.pipeline.admission.queues.values()
+        wait_for("a queued request", lambda: sum(q.permits.waiting for q in queues) == 1, 10, 0.01)
         answer = wire.ask("GET", "/bucket/k")
         assert (answer.status, answer.code) == (503, "SlowDown")
         assert answer.headers["retry-after"] == "1"
@@ -139,7 +140,8 @@ def test_slow_client_is_evicted_for_queued_requests(monkeypatch: pytest.MonkeyPa
         )
         with socket.create_connection(("127.0.0.1", world.port), timeout=20) as slow:
             slow.sendall(f"PUT /bucket/slow HTTP/1.1\r\n{lines}\r\nx".encode())
-            wait_for("a slow client", lambda: world.app.pipeline.slow_clients == 1, 10, 0.01)
+            queues = world.app.pipeline.admission.queues.values()
+            wait_for("a slow client", lambda: sum(len(q.slow()) for q in queues) == 1, 10, 0.01)
             assert wire.ask("PUT", "/bucket/k", b"x").status == 200  # evicts the slow client
             answer = read_answer(slow)
         assert (answer.status, answer.code) == (400, "RequestTimeout")

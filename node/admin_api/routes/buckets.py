@@ -16,6 +16,7 @@ from node.errors import HoldfastError
 from node.model.bucket_import import ImportOptions
 from node.model.buckets import BucketInfo, BucketUsage, Quota
 from node.model.names import check_bucket_name
+from node.s3.bucket_imports import import_settings
 
 
 async def buckets_with_usage(
@@ -112,7 +113,13 @@ def add_bucket_routes(router: APIRouter, services: Services, access: AccessContr
             all_locked=all_locked,
             partial=partial,
         )
-        found = await services.data.import_settings(
-            request.scope, requester.caller, archive, options, dry_run=dry_run, deadline=deadline
+        found = await import_settings(
+            services.data.services,
+            request.scope,
+            requester.caller,
+            archive,
+            options,
+            dry_run=dry_run,
+            deadline=deadline,
         )
         return models.ImportResult(done=found.done, lost=found.lost)

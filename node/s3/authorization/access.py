@@ -11,7 +11,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from iam.decide import POLICY_ACTIONS
 from iam.document import PolicyKind, parse
@@ -37,9 +37,7 @@ from node.s3.authorization.principals import POLICY
 from node.s3.bucket_rules import NO_RULES, WRITER, BucketRules
 from node.s3.messages import xml_bodies
 from node.s3.response_fields import requested_version
-
-if TYPE_CHECKING:
-    from node.s3.types import Request
+from node.s3.types import Request
 
 # Names of bucket settings.
 PUBLIC_ACCESS_BLOCK, CORS = "publicAccessBlock", "cors"
@@ -92,7 +90,6 @@ _ACL_AS_POLICY = load_policy(
 
 @lru_cache(maxsize=1024)
 def _default_rules(owner: str) -> BucketRules:
-    """Returns the rules of a bucket that has no settings."""
     return BucketRules(owner=owner)
 
 
@@ -200,9 +197,8 @@ class Access:
         """Authorizes `action` on a bucket that is being created and therefore has no rules yet."""
         caller = request.caller
         assert caller is not None, "authentication comes first"
-        if not caller.is_root and not await self._allows(
-            request, NO_RULES, action, TargetResource(request.bucket)
-        ):
+        target = TargetResource(request.bucket)
+        if not caller.is_root and not await self._allows(request, NO_RULES, action, target):
             raise AuthError("AccessDenied", "Access Denied")
 
     async def may_list(self, request: Request, info: BucketInfo) -> bool:

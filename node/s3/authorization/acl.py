@@ -70,10 +70,6 @@ def closest_canned_acl(text: str) -> str:
     return "authenticated-read" if AUTHENTICATED_USERS in readers else "private"
 
 
-def is_requested(headers: Mapping[str, str]) -> bool:
-    return "x-amz-acl" in headers or any(name in headers for name in _GRANT_HEADERS)
-
-
 def from_headers(headers: Mapping[str, str], owner_id: str, bucket_owner_id: str) -> str | None:
     """Returns the ACL that the request headers specify, or None."""
     canned = headers.get("x-amz-acl")

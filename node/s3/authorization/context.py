@@ -37,6 +37,11 @@ _HEADER_KEYS = (
 _COPY_SOURCE = "x-amz-copy-source"
 _LOCK = ("mode", "retain-until-date", "legal-hold")
 _DAY_S = 86_400
+_AUTH_TYPES = {
+    AuthKind.HEADER: "REST-HEADER",
+    AuthKind.PRESIGNED: "REST-QUERY-STRING",
+    AuthKind.POST_POLICY: "POST",
+}
 _QUERY_KEYS = (
     ("prefix", "s3:prefix"),
     ("delimiter", "s3:delimiter"),
@@ -105,25 +110,16 @@ def lock_context(mode: str, until: str, hold: str, now_s: float) -> dict[str, st
 
 
 def tag_context(tags: Mapping[str, str]) -> dict[str, Any]:
-    """Returns the condition keys for the tags that a request sets."""
     named = {f"s3:RequestObjectTag/{name}": value for name, value in tags.items()}
     return {"s3:RequestObjectTagKeys": list(tags), **named}
 
 
 def _signature_context(request: Request, now_s: float) -> Mapping[str, str]:
-    if request.auth is None:
+    if request.auth is None or request.auth.auth.kind not in _AUTH_TYPES:
         return {}
     claim = request.auth.auth
-    if claim.kind is AuthKind.HEADER:
-        kind = "REST-HEADER"
-    elif claim.kind is AuthKind.PRESIGNED:
-        kind = "REST-QUERY-STRING"
-    elif claim.kind is AuthKind.POST_POLICY:
-        kind = "POST"
-    else:
-        return {}
     version = "AWS" if claim.is_sigv2 else "AWS4-HMAC-SHA256"
-    found = {"s3:signatureversion": version, "s3:authType": kind}
+    found = {"s3:signatureversion": version, "s3:authType": _AUTH_TYPES[claim.kind]}
     when = codec.parse_http_date(claim.amz_date) if claim.kind is AuthKind.PRESIGNED else None
     if when is not None:
         found["s3:signatureAge"] = str(max(0, int((now_s - when) * 1000)))

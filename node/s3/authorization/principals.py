@@ -1,4 +1,4 @@
-"""Binds the principal names in a bucket policy to the ids that they had when the policy was stored (iam.ids).
+"""Stores the unique ids of a bucket policy's principals, so that a new user with a reused name gains no access.
 
 Older versions evaluate names and leave the stored ids unchanged when they replace a policy, so the ids carry a
 digest of their policy text. A policy without ids gets them when it is first read, or soon after the node starts.
@@ -24,22 +24,21 @@ PRINCIPALS = "policy-principals"
 
 
 def store_policy(settings: MutableMapping[str, str], document: Document, ids: Ids) -> None:
-    """Stores the policy and its principal ids in the bucket's settings."""
     settings[POLICY] = document.text
     settings.pop(PRINCIPALS, None)
     if ids:
-        settings[PRINCIPALS] = json.dumps({"of": _digest(document.text), "ids": dict(ids)})
+        settings[PRINCIPALS] = json.dumps({"of": document_digest(document.text), "ids": dict(ids)})
 
 
 def stored_ids(info: BucketInfo) -> Ids | None:
     """Returns the stored ids, or None if they were never resolved or an older version has replaced the policy."""
     found = json.loads(info.settings.get(PRINCIPALS, "{}"))
-    if found.get("of") != _digest(info.settings.get(POLICY, "")):
+    if found.get("of") != document_digest(info.settings.get(POLICY, "")):
         return None
     return tuple(found["ids"].items())
 
 
-def _digest(text: str) -> str:
+def document_digest(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
@@ -64,7 +63,7 @@ async def resolve_ids(
 
 
 class PrincipalIdBackfill:
-    """A startup job that stores principal ids for older policies, so that a reused name cannot inherit access.
+    """A startup job that stores the principal ids of bucket policies that an older version wrote without them.
 
     The last node of an upgrade starts after the last old node has stopped, so it finds all remaining policies.
     """

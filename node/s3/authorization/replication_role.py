@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Mapping
 from typing import Any
 
@@ -13,6 +12,7 @@ from node.objects.store import ObjectStore
 from node.protocol.record import Kind, Record
 from node.runtime.interfaces import Clock
 from node.s3.authorization.access import Access
+from node.s3.authorization.principals import document_digest
 from node.s3.messages import codec
 
 ROLE = f"{REPLICATION}-role"  # name of the bucket setting
@@ -21,21 +21,17 @@ _READING = ("s3:GetObjectVersionForReplication", "s3:GetObjectVersion")
 
 def role_setting(document: str, identifier: str) -> str:
     """Returns the role id with a digest of its configuration, which older versions replace without updating it."""
-    return f"{_digest(document)} {identifier}"
+    return f"{document_digest(document)} {identifier}"
 
 
 def role_of(settings: Mapping[str, str]) -> str:
     """Returns the role's id, or "" if the configuration has no existing role and therefore replicates everything."""
     digest, _, identifier = settings.get(ROLE, "").partition(" ")
-    return identifier if digest == _digest(settings.get(REPLICATION, "")) else ""
-
-
-def _digest(document: str) -> str:
-    return hashlib.sha256(document.encode()).hexdigest()[:16]
+    return identifier if digest == document_digest(settings.get(REPLICATION, "")) else ""
 
 
 class ReplicationRole:
-    """Decides which objects `node.object_jobs.replicator.Replicator` may replicate."""
+    """Decides whether a bucket's replication role is allowed to replicate an object version."""
 
     def __init__(self, store: ObjectStore, identity: Identity, clock: Clock) -> None:
         self._store = store

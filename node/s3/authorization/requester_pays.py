@@ -6,12 +6,9 @@ Holdfast does no billing. The bucket's access log records each requester's usage
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from iam.errors import AuthError
-
-if TYPE_CHECKING:
-    from node.s3.types import Request
+from node.s3.types import Request
 
 SETTING = "requestPayment"  # name of the bucket setting
 REQUESTER, OWNER = "Requester", "BucketOwner"

@@ -1,4 +1,4 @@
-"""Handlers that list, create, head and delete buckets, and for bucket location and versioning."""
+"""Handlers for ListBuckets, CreateBucket, HeadBucket, DeleteBucket, and a bucket's location and versioning."""
 
 from __future__ import annotations
 
@@ -71,10 +71,8 @@ async def _visible_buckets(request: Request) -> list[BucketInfo]:
         if not request.services.identity.has_minio_policy(request.caller):
             raise
         refusal = error
-    mine, buckets = (
-        owner_visibility_filter(request),
-        await request.store.list_buckets(deadline=request.deadline),
-    )
+    mine = owner_visibility_filter(request)
+    buckets = await request.store.list_buckets(deadline=request.deadline)
     found = [bucket for bucket in buckets if mine(bucket.owner)]
     if refusal is None:
         return found
@@ -104,11 +102,12 @@ async def create(request: Request) -> Reply:
     wire.refuse_unsupported(request.headers)
     _check_location(xml_bodies.location_constraint(request.document), request.services.region)
     store, bucket, owner = request.store, request.bucket, request.owner
-    settings = new_bucket_acl_settings(request) | object_lock.new_bucket_lock_settings(
-        request.headers
-    )
+    settings = new_bucket_acl_settings(request)
+    settings |= object_lock.new_bucket_lock_settings(request.headers)
     settings |= await _tags_of_new_bucket(request)
-    await _check_settings(request, settings)
+    for name, action in _SETTING_NEEDS.items():
+        if name in settings:
+            await request.services.access.check_new(request, action)
     try:
         await store.create_bucket(bucket, owner, settings=settings, deadline=request.deadline)
     except BucketAlreadyExists:
@@ -131,13 +130,6 @@ async def create(request: Request) -> Reply:
         if settings.get(ACL) != info.settings.get(ACL):
             await reset_bucket_acl(request, settings.get(ACL, ""))
     return Reply(headers=[(b"Location", f"/{bucket}".encode("ascii"))])
-
-
-async def _check_settings(request: Request, settings: dict[str, str]) -> None:
-    """Checks that the caller may set each of the new bucket's settings."""
-    needed = [action for name, action in _SETTING_NEEDS.items() if name in settings]
-    for action in needed:
-        await request.services.access.check_new(request, action)
 
 
 async def _tags_of_new_bucket(request: Request) -> dict[str, str]:

@@ -115,7 +115,6 @@ class Configuration:
 
 
 async def remove_setting(request: Request, setting: str) -> None:
-    """Removes a bucket setting if it exists."""
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if setting in info.settings:
         await request.store.configure_bucket(

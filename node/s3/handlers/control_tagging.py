@@ -17,7 +17,6 @@ _GRAMMAR = {"TagResourceRequest": "Tags", "Tags": "Tag*", "Tag": "Key Value"}
 
 
 def _kept(text: str | None) -> dict[str, str]:
-    """Parses the bucket's stored tags."""
     if not text:
         return {}
     return tags_of(xml_bodies.parse(text.encode(), TAGGING.root), limits.MAX_BUCKET_TAGS)

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from node import limits
 from node.errors import CodedError, IsDeleteMarker, NoSuchKey, NoSuchVersion
+from node.http.asgi import Headers
 from node.model import names
 from node.model.objects import NewObject
 from node.model.versions import client_visible_id
@@ -16,7 +17,6 @@ from node.s3.handlers.steps.events import queue_event
 from node.s3.handlers.steps.object_records import authorize_not_found
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
-from node.s3.messages.codec import Headers
 from node.s3.response_fields import (
     checksum_elements,
     requested_version,
@@ -85,8 +85,7 @@ async def copy_object(request: Request) -> Reply:
             "changing the object's metadata, storage class, website redirect location or encryption "
             "attributes.",
         )
-    name = "x-amz-checksum-algorithm"
-    algorithm = wire.checksum_algorithm(request.headers.get(name, ""), name)
+    algorithm = wire.checksum_algorithm(request.headers, "x-amz-checksum-algorithm")
     given = replace(await new_object(request), checksum_algorithm=algorithm)
 
     async def describe(source: Record) -> NewObject:

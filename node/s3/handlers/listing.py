@@ -37,7 +37,6 @@ class ListQuery:
         return codec.percent_encode if self.encoded else str
 
     def echo(self, **marker: str) -> Xml:
-        """Returns the response elements that echo the request."""
         return fields(
             Prefix=self.encode(self.prefix),
             **{name: self.encode(value) for name, value in marker.items()},

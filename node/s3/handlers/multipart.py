@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import lru_cache
-from urllib.parse import quote
 
 from node import limits
 from node.errors import CodedError
@@ -20,6 +19,7 @@ from node.s3.response_fields import (
     checksum_elements,
     checksum_headers,
     etag_header,
+    object_url,
     owner_element,
     version_and_encryption_headers,
 )
@@ -48,9 +48,7 @@ async def upload_part(request: Request) -> Reply:
     headers, query = request.headers, request.query
     number = codec.parse_integer(query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
     wire.refuse_unsupported(headers)
-    wanted = wire.checksum_algorithm(
-        headers.get("x-amz-sdk-checksum-algorithm", ""), "x-amz-sdk-checksum-algorithm"
-    )
+    wanted = wire.checksum_algorithm(headers, "x-amz-sdk-checksum-algorithm")
     body = open_body(
         request.receive,
         headers,
@@ -92,7 +90,7 @@ async def complete(request: Request) -> Reply:
     await queue_event(request, "ObjectCreated:CompleteMultipartUpload", record)
     reply = xml_reply(
         "CompleteMultipartUploadResult",
-        fields(Location=_location(request), Bucket=request.bucket, Key=request.key),
+        fields(Location=object_url(request), Bucket=request.bucket, Key=request.key),
         fields(ETag=f'"{record.etag}"'),
         checksum_elements(record.checksums),
     )
@@ -122,12 +120,6 @@ def _object_size(headers: dict[str, str]) -> int | None:
     name = "x-amz-mp-object-size"
     text = headers.get(name)
     return None if text is None else codec.parse_integer(text, name, 0, limits.MAX_OBJECT_BYTES)
-
-
-def _location(request: Request) -> str:
-    key = quote(request.key, safe="/")
-    path = key if request.virtual_host else f"{request.bucket}/{key}"
-    return f"{request.scheme}://{request.host}/{path}"
 
 
 async def abort(request: Request) -> Reply:

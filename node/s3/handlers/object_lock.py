@@ -201,14 +201,10 @@ async def bypasses_governance(request: Request, key: str) -> bool:
 
 
 # ---- headers -----------------------------------------------------------------------------------------
-def is_requested(headers: Mapping[str, str]) -> bool:
-    return any(headers.get(name) for name in (_MODE, _UNTIL, _HOLD))
-
-
 async def new_object_lock_metadata(request: Request) -> dict[str, str]:
     """Returns the system metadata for the Object Lock headers of a write."""
     headers = request.headers
-    if not is_requested(headers):
+    if not any(map(headers.get, (_MODE, _UNTIL, _HOLD))):
         return {}
     await _check_bucket(request)
     protection = UNPROTECTED

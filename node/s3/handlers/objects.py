@@ -4,22 +4,20 @@ from __future__ import annotations
 
 from node import limits
 from node.buckets.encryption import check_customer_key
-from node.errors import (
-    CodedError,
-    InvalidPartNumber,
-)
+from node.errors import CodedError, InvalidPartNumber
+from node.http.asgi import Headers
+from node.model.notifications import removal_event
 from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, NewObject
 from node.model.replication import REPLICA_HEADER
 from node.model.versions import client_visible_id
 from node.protocol.record import Kind, Record
 from node.s3.handlers import acl, object_lock
 from node.s3.handlers.status_headers import status_headers
-from node.s3.handlers.steps.events import queue_event, queue_removal_event
+from node.s3.handlers.steps.events import queue_event
 from node.s3.handlers.steps.incoming_replicas import accept_replica
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.messages.body import open_body
-from node.s3.messages.codec import Headers
 from node.s3.messages.header_support import are_routine
 from node.s3.response_fields import (
     checksum_headers,
@@ -41,9 +39,7 @@ async def new_object(request: Request) -> NewObject:
     tags = wire.tagging(headers["x-amz-tagging"]) if headers.get("x-amz-tagging") else {}
     if tags:
         await request.allow("s3:PutObjectTagging", request.bucket, request.key)
-    protection: dict[str, str] = {}
-    if object_lock.is_requested(headers):
-        protection = await object_lock.new_object_lock_metadata(request)
+    protection = await object_lock.new_object_lock_metadata(request)
     owner, system = await acl.new_object_ownership(request)
     system |= protection
     if REPLICA_HEADER in headers:
@@ -63,9 +59,7 @@ async def put(request: Request) -> Reply:
     headers = request.headers
     new = await new_object(request)
     conditions = wire.write_conditions(headers)
-    wanted = wire.checksum_algorithm(
-        headers.get("x-amz-sdk-checksum-algorithm", ""), "x-amz-sdk-checksum-algorithm"
-    )
+    wanted = wire.checksum_algorithm(headers, "x-amz-sdk-checksum-algorithm")
     body = open_body(
         request.receive,
         headers,
@@ -245,7 +239,8 @@ async def delete(request: Request) -> Reply:
         system=await accept_replica(request, "s3:ReplicateDelete"),
         deadline=request.deadline,
     )
-    await queue_removal_event(request, gone, version)
+    if gone is not None:
+        await queue_event(request, removal_event(gone, version), gone)
     headers: Headers = []
     if gone is not None and gone.kind == Kind.MARKER:
         headers.append((b"x-amz-delete-marker", b"true"))

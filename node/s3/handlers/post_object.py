@@ -30,7 +30,12 @@ from node.s3.messages import headers as wire
 from node.s3.messages.body import RequestBody, open_body, verify_checksums
 from node.s3.messages.codec import text_header
 from node.s3.messages.forms import Form
-from node.s3.response_fields import checksum_headers, etag_header, version_and_encryption_headers
+from node.s3.response_fields import (
+    checksum_headers,
+    etag_header,
+    object_url,
+    version_and_encryption_headers,
+)
 from node.s3.types import Reply, Request
 from node.shards.upload_bodies import BytesBody
 from node.xml_writer import element
@@ -140,7 +145,7 @@ async def _put(
 
 
 class _PartBody(BytesBody):
-    """One part of a file. It also updates the digests of the whole file."""
+    """One part of a form's uploaded file. It also updates the digests of the whole file."""
 
     def __init__(self, data: bytes, whole: Mapping[str, Digest]) -> None:
         super().__init__(data)
@@ -154,8 +159,7 @@ class _PartBody(BytesBody):
 
 def _claimed(request: Request) -> dict[str, str]:
     """Returns the checksum that the form gives for its file. An algorithm without a value is an error."""
-    name = "x-amz-checksum-algorithm"
-    algorithm = wire.checksum_algorithm(request.headers.get(name, ""), name)
+    algorithm = wire.checksum_algorithm(request.headers, "x-amz-checksum-algorithm")
     found = wire.claimed_checksums(request.headers)
     if algorithm and algorithm not in found:
         raise CodedError(
@@ -220,10 +224,7 @@ async def _put_in_parts(
 
 def _reply(request: Request, fields: dict[str, str], record: Record) -> Reply:
     etag = f'"{record.etag}"'
-    address = f"{request.scheme}://{request.host}/"
-    location = address + quote(
-        request.key if request.virtual_host else f"{request.bucket}/{request.key}"
-    )
+    location = object_url(request)
     headers = [
         etag_header(record.etag),
         *version_and_encryption_headers(record),

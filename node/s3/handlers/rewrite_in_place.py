@@ -1,4 +1,4 @@
-"""Copies an object onto itself, keeping its unedited attributes, for the console's "Save metadata" and "Restore".
+"""Copies an object onto itself, so that the console can edit its metadata or restore an older version.
 
 CopyObject drops the encryption, ACL, retention and website redirect of its source unless the request repeats them,
 and HeadObject does not return all of them. They are therefore taken from the stored record and passed as CopyObject

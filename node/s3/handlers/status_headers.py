@@ -8,6 +8,7 @@ from urllib.parse import quote
 
 from iam.errors import AuthError
 from node.errors import ClientError, Unavailable
+from node.http.asgi import Headers
 from node.model.buckets import BucketInfo
 from node.model.lifecycle_rules import LIFECYCLE, expiry, stored_rules
 from node.model.protection import OBJECT_LOCK
@@ -15,7 +16,6 @@ from node.model.versions import VERSIONING
 from node.protocol.record import Record
 from node.s3.handlers import object_lock
 from node.s3.messages import codec
-from node.s3.messages.codec import Headers
 from node.s3.types import Request
 
 HEADERS_TIMEOUT_S = 1.0  # for looking up the values of these headers

@@ -9,6 +9,7 @@ from http import HTTPStatus
 
 from iam.errors import AuthError
 from node.errors import ClientError, CodedError, HoldfastError
+from node.http.asgi import Headers
 from node.model.names import check_key
 from node.s3 import errors, website
 from node.s3.errors import ErrorResponse
@@ -16,7 +17,6 @@ from node.s3.handlers import objects
 from node.s3.handlers.configuration import Configuration
 from node.s3.handlers.steps.execution import perform
 from node.s3.messages import headers as wire
-from node.s3.messages.codec import Headers
 from node.s3.types import Reply, Request
 from node.s3.website import WebsiteConfig
 from node.xml_writer import element, fields, replace_illegal_characters

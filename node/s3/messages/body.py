@@ -302,12 +302,8 @@ def _announced_size(headers: Mapping[str, str], streaming: bool) -> int:
     name = "x-amz-decoded-content-length" if streaming else "content-length"
     text = headers.get(name)
     if text is None:
-        raise CodedError(
-            "MissingContentLength",
-            "You must provide the Content-Length HTTP header."
-            if not streaming
-            else "You must provide the x-amz-decoded-content-length HTTP header.",
-        )
+        shown = name if streaming else "Content-Length"
+        raise CodedError("MissingContentLength", f"You must provide the {shown} HTTP header.")
     if not (text.isascii() and text.isdigit()) or len(text) > 19:
         raise CodedError("InvalidArgument", f"The {name} header is invalid", ArgumentName=name)
     return int(text)

@@ -118,9 +118,6 @@ def parse_integer(text: str, name: str, low: int, high: int) -> int:
     return value
 
 
-Headers = list[tuple[bytes, bytes]]
-
-
 def text_header(name: bytes, value: str) -> tuple[bytes, bytes]:
     """Builds a header from stored or client-supplied text, dropping control characters."""
     clean = value if value.isprintable() else "".join(c for c in value if c >= " " and c != "\x7f")

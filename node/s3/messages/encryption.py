@@ -23,35 +23,27 @@ def requested_encryption(headers: Mapping[str, str]) -> Encryption | None:
     method = headers.get(_SSE)
     if key:
         if method is not None:
-            raise CodedError(
-                "InvalidArgument",
+            raise _wrong(
+                _SSE,
                 "Server Side Encryption with Customer provided key is incompatible with the encryption "
                 "method specified",
-                ArgumentName=_SSE,
             )
         return Encryption(method=Method.CUSTOMER, customer_key=key)
     key_id = headers.get(f"{_SSE}-aws-kms-key-id", "")
     context = headers.get(f"{_SSE}-context", "")
     if method is None:
         if key_id or context:
-            raise CodedError(
-                "InvalidArgument",
-                f"{_SSE} must be aws:kms if a key id or an encryption context is specified",
-                ArgumentName=_SSE,
+            raise _wrong(
+                _SSE, f"{_SSE} must be aws:kms if a key id or an encryption context is specified"
             )
         return None
     if method not in (Method.S3, Method.KMS):
-        raise CodedError(
-            "InvalidArgument",
-            "The encryption method specified is not supported",
-            ArgumentName=_SSE,
-            ArgumentValue=method[:100],
+        raise _wrong(
+            _SSE, "The encryption method specified is not supported", ArgumentValue=method[:100]
         )
     if method == Method.S3 and (key_id or context):
-        raise CodedError(
-            "InvalidArgument",
-            "This encryption method does not accept a key id or an encryption context",
-            ArgumentName=_SSE,
+        raise _wrong(
+            _SSE, "This encryption method does not accept a key id or an encryption context"
         )
     return Encryption(method=method, key_id=key_name(key_id), context=context)
 
@@ -59,10 +51,9 @@ def requested_encryption(headers: Mapping[str, str]) -> Encryption | None:
 def reject_encryption_header(headers: Mapping[str, str]) -> None:
     """Rejects x-amz-server-side-encryption on a read."""
     if _SSE in headers:
-        raise CodedError(
-            "InvalidArgument",
+        raise _wrong(
+            _SSE,
             f"{_SSE} header is not supported for this operation.",
-            ArgumentName=_SSE,
             ArgumentValue=headers[_SSE][:100],
         )
 
@@ -96,12 +87,11 @@ def customer_key(headers: Mapping[str, str], prefix: str = _CUSTOMER) -> bytes:
 
 
 def source_customer_key(headers: Mapping[str, str]) -> bytes:
-    """Returns the SSE-C key of the copy source."""
     return customer_key(headers, _COPY_SOURCE)
 
 
-def _wrong(name: str, message: str) -> CodedError:
-    return CodedError("InvalidArgument", message, ArgumentName=name)
+def _wrong(name: str, message: str, **details: str) -> CodedError:
+    return CodedError("InvalidArgument", message, ArgumentName=name, **details)
 
 
 def encryption_headers(system: Mapping[str, str]) -> list[tuple[bytes, bytes]]:

@@ -17,7 +17,7 @@ _MAX_PARTS = 256
 
 
 class Form:
-    """Parses a request body as a form. Call `fields`, then `take` until it returns nothing, then `finish`."""
+    """Parses a multipart/form-data body. Read the fields, then the file until it ends, then call `finish`."""
 
     def __init__(self, body: Body, content_type: str) -> None:
         kind, options = parse_options_header(content_type)

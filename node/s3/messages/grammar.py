@@ -1,4 +1,4 @@
-"""Validates S3 configuration documents against a grammar, and serializes them for storage.
+"""Validates the element structure of S3's XML configuration documents, and serializes them for storage.
 
 A grammar lists the children of each element: `?` at most once, `*` any number, `+` at least once, otherwise exactly
 once. An element that is not listed contains text. Unknown elements are rejected, because a client would assume that
@@ -70,7 +70,6 @@ def _serialized(element: Element, attributes: dict[str, str]) -> Xml:
 
 
 def child_texts(element: Element, name: str) -> list[str]:
-    """Returns the text of every child with this name."""
     return [child.text or "" for child in xml_bodies.children(element, name)]
 
 

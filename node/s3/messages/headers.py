@@ -198,9 +198,9 @@ def valid_checksum(algorithm: str, value: str) -> bool:
         return False
 
 
-def checksum_algorithm(text: str, header: str) -> str:
-    """Returns the canonical name of a checksum algorithm, or "" for none."""
-    name = text.upper()
+def checksum_algorithm(headers: Mapping[str, str], header: str) -> str:
+    """Returns the canonical name of the algorithm in `header`, or "" for none."""
+    name = headers.get(header, "").upper()
     if name and name not in ALGORITHMS:
         raise CodedError(
             "InvalidRequest",
@@ -220,9 +220,7 @@ def checksum_kind(headers: Mapping[str, str]) -> str:
 
 def upload_checksum(headers: Mapping[str, str]) -> tuple[str, str]:
     """Returns the checksum algorithm and type of a multipart upload, or ("", "") for none."""
-    algorithm = checksum_algorithm(
-        headers.get("x-amz-checksum-algorithm", ""), "x-amz-checksum-algorithm"
-    )
+    algorithm = checksum_algorithm(headers, "x-amz-checksum-algorithm")
     kind = checksum_kind(headers)
     if not algorithm:
         if kind:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Set
+from dataclasses import dataclass
 from xml.etree.ElementTree import Element, ParseError, TreeBuilder
 
 from defusedxml.common import DefusedXmlException
@@ -19,9 +20,8 @@ from node.s3.messages import codec
 MAX_XML_ELEMENTS = 65_536
 MAX_XML_DEPTH = 16
 _BLANKS = b" \t\r\n"
-_UTF_8 = re.compile(
-    rb"""\s*<\?xml[^>]{1,80}encoding=["']utf8["']""", re.IGNORECASE
-)  # a common misspelling of UTF-8
+# A common misspelling of UTF-8.
+_UTF_8 = re.compile(rb"""\s*<\?xml[^>]{1,80}encoding=["']utf8["']""", re.IGNORECASE)
 _OF_DELETED = frozenset({"Key", "VersionId", "ETag"})
 _OF_BUCKET = frozenset({"LocationConstraint", "Tags"})
 _OF_PART = frozenset({f"Checksum{name}" for name in ALGORITHMS})
@@ -90,7 +90,6 @@ def local_name(tag: str) -> str:
 
 
 def children(element: Element, name: str) -> Iterator[Element]:
-    """Returns the children with this name."""
     return (child for child in element if local_name(child.tag) == name)
 
 
@@ -123,13 +122,11 @@ def location_constraint(data: bytes) -> str:
     return fields.get("LocationConstraint", "").strip()
 
 
+@dataclass(slots=True)
 class DeleteEntry:
-    __slots__ = ("etag", "key", "version_id")
-
-    def __init__(self, key: str, version_id: str, etag: str) -> None:
-        self.key = key
-        self.version_id = version_id
-        self.etag = etag
+    key: str
+    version_id: str
+    etag: str
 
 
 def delete_entries(data: bytes) -> tuple[bool, list[DeleteEntry]]:

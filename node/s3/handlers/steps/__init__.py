@@ -1,1 +1,1 @@
-"""Steps that several handlers share: authorization, record access, event notifications and incoming replicas."""
+"""Functions that several S3 handlers share: authorization, record access, event notifications and incoming replicas."""

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from node.errors import HoldfastError
-from node.model.notifications import RequestOrigin, removal_event
+from node.model.notifications import RequestOrigin
 from node.protocol.record import Record
 from node.s3.types import Request
 
 
-async def queue_event(request: Request, event: str, record: Record, key: str = "") -> None:
+async def queue_event(request: Request, event: str, record: Record) -> None:
     """Queues an event such as ObjectCreated:Put. A failure fails the request, so that the client retries."""
     await request.store.announce(
-        request.bucket, key or request.key, event, record, _origin(request), known=request.known
+        request.bucket, request.key, event, record, _origin(request), known=request.known
     )
 
 
@@ -32,11 +32,3 @@ async def queue_removal_events(
 ) -> dict[int, HoldfastError]:
     """Queues numbered (key, event, record) removals. Returns the error of each that could not be queued."""
     return await request.store.announce_all(request.bucket, removed, _origin(request))
-
-
-async def queue_removal_event(
-    request: Request, gone: Record | None, version: str, key: str = ""
-) -> None:
-    """Queues the event for `gone`, the result of ObjectStore.delete."""
-    if gone is not None:  # None if nothing was deleted
-        await queue_event(request, removal_event(gone, version), gone, key)

@@ -16,7 +16,6 @@ async def authorize_not_found(request: Request, bucket: str = "", key: str = "")
 
 
 async def head_record(request: Request) -> Record:
-    """Returns the record of the requested version."""
     version = requested_version(request.query.get("versionId"))
     return await request.store.head(
         request.bucket, request.key, version=version, deadline=request.deadline
