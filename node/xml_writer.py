@@ -17,6 +17,7 @@ _SPECIAL = re.compile("[&<>\"'\x00-\x1f\x7f\ufffe\uffff]")
 _NAMED = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "'": "&#39;"}
 # UTF-8 bytes that are not part of any special character. 0xEF starts U+FFFE and U+FFFF.
 _PLAIN_BYTES = bytes(byte for byte in range(0x20, 0x100) if byte not in b"&<>\"'\x7f\xef")
+_FEW_ROWS = 3  # up to this many, escaping each value is faster than scanning columns
 _ILLEGAL = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 
 
@@ -65,14 +66,19 @@ def element(name: str, *content: Content, attributes: Mapping[str, str] | None =
     start = name
     for attribute, value in attributes.items() if attributes else ():
         start += f' {attribute}="{escape(value)}"'
-    return Xml(f"<{start}>{''.join(map(_serialize, content))}</{name}>")
+    markup = ""
+    for item in content:
+        markup += item.markup if type(item) is Xml else _serialize(item)
+    return Xml(f"<{start}>{markup}</{name}>")
 
 
 def fields(**values: Content) -> Xml:
     """Returns one element for each argument that is not None, in argument order."""
     markup = ""
     for name, value in values.items():
-        if value is not None:
+        if type(value) is str and _SPECIAL.search(value) is None:  # the usual case, without calls
+            markup += f"<{name}>{value}</{name}>"
+        elif value is not None:
             markup += f"<{name}>{_serialize(value)}</{name}>"
     return Xml(markup)
 
@@ -82,11 +88,18 @@ def rows(template: LiteralString, *columns: Sequence[str] | Sequence[Xml]) -> li
     count = len(columns[0])
     if not count:
         return []
+    if count <= _FEW_ROWS:
+        return [_fill_row(template, row) for row in zip(*columns, strict=True)]
     first, *literals = template.split("%s")
     parts: list[Iterable[str]] = [repeat(first, count)]
     for values, literal in zip(columns, literals, strict=True):
         parts += _column(values), repeat(literal, count)
     return [*map(Xml, map("".join, zip(*parts, strict=True)))]
+
+
+def _fill_row(template: str, row: Iterable[str | Xml]) -> Xml:
+    texts = [value.markup if isinstance(value, Xml) else escape(value) for value in row]
+    return Xml(template % tuple(texts))
 
 
 def _column(values: Sequence[str] | Sequence[Xml]) -> Sequence[str]:

@@ -23,6 +23,8 @@ def test_text_never_becomes_markup(text: str) -> None:
 @given(st.lists(st.text()))
 @example(["plain", "\ufffe"])
 @example(["plain", "\x7f"])
+@example(["plain"] * 8 + ["\ufffe"])
+@example(["plain"] * 8 + ["\x7f"])
 def test_rows_escape_like_elements(texts: list[str]) -> None:
     assert rows("<a>%s</a>", texts) == [element("a", text) for text in texts]
 
@@ -32,6 +34,7 @@ def test_fields_keep_their_order_and_omit_only_none() -> None:
     assert found.markup == "<Z>0</Z><Y>false</Y><W></W><V><U>true</U></V><T></T>"
 
 
-def test_rows_reject_columns_of_different_lengths() -> None:
+@pytest.mark.parametrize("count", [1, 8])
+def test_rows_reject_columns_of_different_lengths(count: int) -> None:
     with pytest.raises(ValueError, match="zip"):
-        rows("<a>%s%s</a>", ["1"], ["2", "3"])
+        rows("<a>%s%s</a>", ["1"] * count, ["2"] * (count + 1))

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from itertools import compress
 from operator import not_
+
+import msgspec
 
 from node import limits
 from node.errors import CodedError
@@ -22,31 +23,18 @@ _VERSION_IDENTITY = (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ListQuery:
+class ListQuery(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The query parameters that all listings share."""
 
     prefix: str
     delimiter: str
     limit: int
-    encoded: bool
-
-    @property
-    def encode(self) -> Callable[[str], str]:
-        """The function that applies the requested encoding-type to a key."""
-        return codec.percent_encode if self.encoded else str
-
-    def echo(self, **marker: str) -> Xml:
-        return fields(
-            Prefix=self.encode(self.prefix),
-            **{name: self.encode(value) for name, value in marker.items()},
-            Delimiter=self.encode(self.delimiter) or None,
-            EncodingType="url" if self.encoded else None,
-        )
+    encoding_type: str | None
+    encode: Callable[[str], str]  # applies the encoding type to a key
 
     def common_prefixes(self, prefixes: tuple[str, ...]) -> list[Xml]:
         template = "<CommonPrefixes><Prefix>%s</Prefix></CommonPrefixes>"
-        return rows(template, [*map(self.encode, prefixes)])
+        return rows(template, [*map(self.encode, prefixes)]) if prefixes else []
 
 
 def list_query(request: Request, limit_name: str = "max-keys") -> ListQuery:
@@ -65,7 +53,8 @@ def list_query(request: Request, limit_name: str = "max-keys") -> ListQuery:
         prefix=query.get("prefix", ""),
         delimiter=query.get("delimiter", ""),
         limit=min(limit, limits.MAX_LIST_KEYS),
-        encoded=bool(encoding),
+        encoding_type="url" if encoding else None,
+        encode=codec.percent_encode if encoding else str,
     )
 
 
@@ -103,13 +92,19 @@ async def list_objects(request: Request) -> Reply:
     page = await _page(request, params, marker)
     after = page.next_after
     next_marker = params.encode(after) if after is not None and params.delimiter else None
+    summary = fields(
+        Name=request.bucket,
+        Prefix=params.encode(params.prefix),
+        Marker=params.encode(marker),
+        Delimiter=params.encode(params.delimiter) or None,
+        EncodingType=params.encoding_type,
+        NextMarker=next_marker,
+        MaxKeys=params.limit,
+        IsTruncated=after is not None,
+    )
+    contents = _contents(page.objects, params, owner=True)
     return xml_reply(
-        "ListBucketResult",
-        fields(Name=request.bucket),
-        params.echo(Marker=marker),
-        fields(NextMarker=next_marker, MaxKeys=params.limit, IsTruncated=after is not None),
-        _contents(page.objects, params, owner=True),
-        params.common_prefixes(page.common_prefixes),
+        "ListBucketResult", summary, contents, params.common_prefixes(page.common_prefixes)
     )
 
 
@@ -121,15 +116,21 @@ async def list_objects_v2(request: Request) -> Reply:
     after = codec.parse_list_token(token) if token is not None else start_after
     page = await _page(request, params, after)
     next_token = None if page.next_after is None else codec.list_token(page.next_after)
+    summary = fields(
+        Name=request.bucket,
+        Prefix=params.encode(params.prefix),
+        StartAfter=params.encode(start_after) or None,
+        Delimiter=params.encode(params.delimiter) or None,
+        EncodingType=params.encoding_type,
+        ContinuationToken=token,
+        NextContinuationToken=next_token,
+        KeyCount=len(page.objects) + len(page.common_prefixes),
+        MaxKeys=params.limit,
+        IsTruncated=next_token is not None,
+    )
+    contents = _contents(page.objects, params, owner=query.get("fetch-owner", "").lower() == "true")
     return xml_reply(
-        "ListBucketResult",
-        fields(Name=request.bucket),
-        params.echo(StartAfter=start_after) if start_after else params.echo(),
-        fields(ContinuationToken=token, NextContinuationToken=next_token),
-        fields(KeyCount=len(page.objects) + len(page.common_prefixes)),
-        fields(MaxKeys=params.limit, IsTruncated=next_token is not None),
-        _contents(page.objects, params, owner=query.get("fetch-owner", "").lower() == "true"),
-        params.common_prefixes(page.common_prefixes),
+        "ListBucketResult", summary, contents, params.common_prefixes(page.common_prefixes)
     )
 
 
@@ -152,15 +153,21 @@ async def list_versions(request: Request) -> Reply:
     )
     info = await request.info()
     next_key = params.encode(page.next_key) if page.next_key else None
+    summary = fields(
+        Name=request.bucket,
+        Prefix=params.encode(params.prefix),
+        KeyMarker=params.encode(marker),
+        Delimiter=params.encode(params.delimiter) or None,
+        EncodingType=params.encoding_type,
+        VersionIdMarker=version_marker,
+        NextKeyMarker=next_key,
+        NextVersionIdMarker=(next_key and page.next_version) or None,
+        MaxKeys=params.limit,
+        IsTruncated=next_key is not None,
+    )
+    versions = _versions(page.versions, params, info.owner)
     return xml_reply(
-        "ListVersionsResult",
-        fields(Name=request.bucket),
-        params.echo(KeyMarker=marker),
-        fields(VersionIdMarker=version_marker, NextKeyMarker=next_key),
-        fields(NextVersionIdMarker=(next_key and page.next_version) or None),
-        fields(MaxKeys=params.limit, IsTruncated=next_key is not None),
-        _versions(page.versions, params, info.owner),
-        params.common_prefixes(page.common_prefixes),
+        "ListVersionsResult", summary, versions, params.common_prefixes(page.common_prefixes)
     )
 
 

@@ -197,17 +197,22 @@ async def list_uploads(request: Request) -> Reply:
             limit=params.limit,
             deadline=request.deadline,
         )
-    following = None
-    if page.next_key is not None:
-        next_key = params.encode(page.next_key)
-        following = fields(NextKeyMarker=next_key, NextUploadIdMarker=page.next_upload_id or "")
+    more = page.next_key is not None
+    summary = fields(
+        Bucket=request.bucket,
+        Prefix=params.encode(params.prefix),
+        KeyMarker=params.encode(key_marker),
+        Delimiter=params.encode(params.delimiter) or None,
+        EncodingType=params.encoding_type,
+        NextKeyMarker=params.encode(page.next_key or "") if more else None,
+        NextUploadIdMarker=(page.next_upload_id or "") if more else None,
+        UploadIdMarker=upload_marker,
+        MaxUploads=params.limit,
+        IsTruncated=more,
+    )
     return xml_reply(
         "ListMultipartUploadsResult",
-        fields(Bucket=request.bucket),
-        params.echo(KeyMarker=key_marker),
-        following,
-        fields(UploadIdMarker=upload_marker, MaxUploads=params.limit),
-        fields(IsTruncated=following is not None),
+        summary,
         rows(
             "<Upload><Key>%s</Key><UploadId>%s</UploadId>%s<Initiated>%s</Initiated>%s</Upload>",
             [*map(params.encode, [one.key for one in page.uploads])],
