@@ -46,7 +46,7 @@ class DirectBodyReader(asyncio.BufferedProtocol):
         flow.pause_reading()
         transport.set_protocol(self)
 
-    def offer(self, view: memoryview) -> None:
+    def start_reading(self, view: memoryview) -> None:
         """Reads into the non-empty `view` until it is full or withdrawn."""
         self._view, self._filled = view, 0
         self.moved_at = self._loop.time()

@@ -230,7 +230,7 @@ class Exchange:
                 stalled = True
                 self._wake()
 
-        reader.offer(view)
+        reader.start_reading(view)
         watch()
         try:
             while not (reader.full or stalled or self._is_over()):

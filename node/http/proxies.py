@@ -40,7 +40,6 @@ def client_origin(scope: Mapping[str, Any], trusted: tuple[str, ...]) -> ClientO
 
 @lru_cache(maxsize=4096)
 def is_trusted(address: str, trusted: tuple[str, ...]) -> bool:
-    """Returns whether the address is in one of the trusted networks."""
     try:
         found = ipaddress.ip_address(address)
         return any(found in ipaddress.ip_network(net, strict=False) for net in trusted)

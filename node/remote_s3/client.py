@@ -76,7 +76,7 @@ _EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 
 
 class AmbiguousRefusal(TargetFailed):
-    """A remote server's error that may concern one request or all of them. RemoteBucket.check determines which."""
+    """A remote server's error that may concern one request or all of them. A connection check determines which."""
 
 
 def response_error(response: HttpResponse, query: Pairs = ()) -> TargetFailed | CodedError:

@@ -333,12 +333,11 @@ class Admission:
         return client
 
     def would_reject(self, traffic: TrafficClass, cost_bytes: int) -> bool:
-        """Returns whether `enter` would reject the request immediately."""
+        """Returns whether the request would be rejected immediately."""
         queue = self.queues[traffic]
         return queue.would_reject(queue.weight_of(cost_bytes))
 
     def refusal(self, traffic: TrafficClass) -> Shed:
-        """Counts an early rejection and returns its error."""
         self._observer.refused(traffic)
         return Shed(f"no permit for {traffic} requests is expected in time")
 

@@ -37,7 +37,6 @@ class Rule:
     max_age_s: str
 
     def headers_for(self, origin: str, requested: Iterable[str]) -> Headers:
-        """Returns the response headers for a request that matches this rule."""
         anyone = "*" in self.origins
         found = [
             text_header(b"Access-Control-Allow-Origin", "*" if anyone else origin),
@@ -103,7 +102,6 @@ def _rule(element: Element) -> Rule:
 
 
 def requested_headers(headers: Mapping[str, str]) -> list[str]:
-    """Returns the names in Access-Control-Request-Headers."""
     text = headers.get("access-control-request-headers", "")
     return [name for item in text.split(",") if (name := item.strip())]
 

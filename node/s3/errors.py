@@ -14,8 +14,8 @@ from node import errors as node_errors
 from node.http.asgi import Headers
 from node.xml_writer import element, fields, replace_illegal_characters
 
-_SERVER = (b"Server", b"Holdfast")
-_XML = (b"Content-Type", b"application/xml")
+SERVER_HEADER = (b"Server", b"Holdfast")
+XML_HEADER = (b"Content-Type", b"application/xml")
 
 _BAD_REQUEST = (
     "AccessControlListNotSupported AuthorizationHeaderMalformed AuthorizationQueryParametersError "
@@ -222,7 +222,7 @@ def error_document(fault: ErrorResponse, *, resource: str, request_id: str, host
 
 
 def bad_request_response(error: node_errors.HoldfastError) -> tuple[int, Headers, bytes]:
-    """Implements `node.http.asgi.Refusal`: returns the response to an unparsable request."""
+    """Returns the status, headers and body of the response to an unparsable request."""
     fault = translate(error)
-    headers = [_SERVER, _XML, *retry_headers(fault.retry_after_s)]
+    headers = [SERVER_HEADER, XML_HEADER, *retry_headers(fault.retry_after_s)]
     return fault.status, headers, error_document(fault, resource="", request_id="", host_id="")

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import TypeVar
 
 from iam.claim import Authentication, AuthKind
@@ -26,14 +27,12 @@ from node.observe.log import request_id as request_ids
 from node.s3 import errors
 from node.s3.access_log import format_log_line
 from node.s3.authorization import acl
-from node.s3.handlers import objects, rewrite_in_place
-from node.s3.handlers.buckets import delete as delete_bucket
-from node.s3.handlers.buckets import owner_visibility_filter
+from node.s3.handlers import buckets, objects, rewrite_in_place
 from node.s3.handlers.steps.execution import authorize, perform
 from node.s3.handlers.steps.object_records import head_record
 from node.s3.messages import header_support
 from node.s3.operations.table import OPERATIONS
-from node.s3.routing import header_map
+from node.s3.routing import headers_to_dict
 from node.s3.types import BodyKind, Operation, Reply, Request, ResourceLevel, Services
 
 _ROWS: Mapping[str, Operation] = {row.name: row for row in OPERATIONS}
@@ -74,7 +73,7 @@ class LocalS3Client:
             knows_all = False
         # The condition keys of a top-level listing.
         request.context = {**request.context, "s3:prefix": "", "s3:delimiter": "/"}
-        mine, seen = owner_visibility_filter(request), []
+        mine, seen = buckets.owner_visibility_filter(request), []
         for number, info in enumerate(await self.services.store.list_buckets(deadline=deadline)):
             if number % _YIELD_EVERY == _YIELD_EVERY - 1:
                 await asyncio.sleep(0)
@@ -95,7 +94,7 @@ class LocalS3Client:
         self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
     ) -> None:
         request = self._request("DeleteBucket", scope, caller, bucket, deadline=deadline)
-        await self._do(request, delete_bucket)
+        await self._do(request, buckets.delete)
 
     async def bucket(
         self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
@@ -175,18 +174,10 @@ class LocalS3Client:
     ) -> Listing:
         request = self._request("ListObjects", scope, caller, bucket, deadline=deadline)
         request.query = {"prefix": prefix, "delimiter": delimiter, "max-keys": str(limit)}
-
-        async def page(request: Request) -> Listing:
-            return await request.store.list_objects(
-                bucket,
-                prefix=prefix,
-                delimiter=delimiter,
-                after=after,
-                limit=limit,
-                deadline=deadline,
-            )
-
-        return await self._do(request, page)
+        fetch = partial(
+            request.store.list_objects, prefix=prefix, delimiter=delimiter, after=after, limit=limit
+        )
+        return await self._do(request, lambda _: fetch(bucket, deadline=deadline))
 
     async def get(
         self,
@@ -225,7 +216,7 @@ class LocalS3Client:
         request = self._request(operation, scope, caller, bucket, key, deadline=deadline)
         if upload_id:
             request.query = {"uploadId": upload_id, "partNumber": str(part)}
-        if condition := header_map(scope["headers"]).get("if-none-match"):
+        if condition := headers_to_dict(scope["headers"]).get("if-none-match"):
             request.headers["if-none-match"] = condition
         request.receive = with_receive_timeout(receive)
         reply = await self._do(request, _ROWS[operation].handler)
@@ -323,7 +314,7 @@ class LocalS3Client:
             check_key(key)
         services = self.services
         client_ip, scheme = client_origin(scope, services.trusted_proxies)
-        given = header_map(scope["headers"])
+        given = headers_to_dict(scope["headers"])
         request = Request(
             method=_ROWS[name].method,
             raw_path=scope["path"].encode(),

@@ -42,19 +42,18 @@ from node.observe.ring_buffers import RingBuffer, TracedRequest
 from node.s3 import errors
 from node.s3.access_log import format_log_line
 from node.s3.admission import Admission, Permit, TrafficClass, classify
-from node.s3.errors import ErrorResponse
+from node.s3.errors import SERVER_HEADER, XML_HEADER, ErrorResponse
 from node.s3.handlers.steps.execution import authorize, perform
 from node.s3.messages import codec
 from node.s3.messages.body import open_body
 from node.s3.messages.codec import text_header
 from node.s3.messages.headers import CHECKSUM_HEADERS, checksum_algorithm
-from node.s3.responder import XML, Responder
+from node.s3.responder import Responder
 from node.s3.routing import Router, is_s3_control
 from node.s3.types import BodyKind, Operation, Reply, Request, Services
 
 SLOW_REQUEST_S = 3.0  # slower requests are logged even if they succeed
 SLOW_BYTES_PER_S = 4 * limits.MIB  # a transfer gets additional time at this rate
-_SERVER = (b"Server", b"Holdfast")
 _QUIET = frozenset({304, 404, 412, 416})
 
 
@@ -70,19 +69,19 @@ class S3Pipeline:
         services: Services,
         router: Router,
         guard: Guard,
-        bounds_s: Mapping[str, float],
+        timeouts_s: Mapping[str, float],
         metrics: RequestMetrics,
         memory_bytes: int,
         log: Log | None = None,
         trace: RingBuffer[TracedRequest] | None = None,
     ) -> None:
-        """`bounds_s` maps each operation's policy name to its timeout. `memory_bytes` is the memory for all
+        """`timeouts_s` maps each operation's policy name to its timeout. `memory_bytes` is the memory for all
         requests, excluding stripe buffers. Each finished request is added to `trace`.
         """
         self._services = services
         self._router = router
         self._guard = guard
-        self._bounds_s = bounds_s
+        self._timeouts_s = timeouts_s
         self._metrics = metrics
         self._log = log if log is not None else get_logger("s3")
         self._trace = trace if trace is not None else RingBuffer(limits.RECENT_REQUESTS)
@@ -116,7 +115,7 @@ class S3Pipeline:
             receive_into=extensions.get(RECEIVE_INTO),
         )
         request.common = [
-            _SERVER,
+            SERVER_HEADER,
             (b"Date", codec.http_date(int(services.clock.now())).encode("ascii")),
             (b"x-amz-request-id", request.request_id.encode("ascii")),
             self._host_header,
@@ -134,7 +133,7 @@ class S3Pipeline:
         except asyncio.CancelledError:
             # The shutdown grace period has expired.
             if responder.status:
-                self._abort(scope, responder)
+                self._abort(scope)
                 raise
             fault = errors.translate(Unavailable("the node is stopping"))
             await self._refuse(scope, request, responder, fault)
@@ -198,7 +197,7 @@ class S3Pipeline:
         They differ for a download: the handler only opens the object, and the store's deadline covers the whole
         stream.
         """
-        request.deadline = began + self._bounds_s[operation.policy]
+        request.deadline = began + self._timeouts_s[operation.policy]
         if operation.body is BodyKind.PAYLOAD:
             request.deadline = min(request.deadline, began + _transfer_s(size_bytes))
         elif operation.body is BodyKind.STREAM:
@@ -325,11 +324,11 @@ class S3Pipeline:
         self, scope: Scope, request: Request, responder: Responder, fault: ErrorResponse
     ) -> None:
         if responder.status and not responder.is_late:
-            self._abort(scope, responder)
+            self._abort(scope)
             if ABORT not in scope.get("extensions", {}):
                 raise BrokenBody(fault.code)
             return
-        headers = [] if fault.status == 304 else [XML]
+        headers = [] if fault.status == 304 else [XML_HEADER]
         headers += errors.retry_headers(fault.retry_after_s)
         details = fault.details
         if fault.status == 416 and "ActualObjectSize" in details:
@@ -344,22 +343,17 @@ class S3Pipeline:
         if fault.code == "NoSuchBucket" or "Region" in details:
             headers.append((b"x-amz-bucket-region", self._services.region.encode("latin-1")))
         body = b""
+        request_id, host = request.request_id, self._services.host_id
         if is_s3_control(request):
-            body = errors.s3_control_error_document(
-                fault, request_id=request.request_id, host_id=self._services.host_id
-            )
+            body = errors.s3_control_error_document(fault, request_id=request_id, host_id=host)
         elif fault.status != 304 and request.method != "HEAD":
-            body = errors.error_document(
-                fault,
-                resource=request.raw_path.decode("latin-1"),
-                request_id=request.request_id,
-                host_id=self._services.host_id,
-            )
+            path = request.raw_path.decode("latin-1")
+            body = errors.error_document(fault, resource=path, request_id=request_id, host_id=host)
         await responder.whole(fault.status, headers, body)
 
-    def _abort(self, scope: Scope, responder: Responder) -> None:
+    def _abort(self, scope: Scope) -> None:
         abort = scope.get("extensions", {}).get(ABORT)
-        if abort is not None and responder.status:
+        if abort is not None:
             abort()
 
     def _account(

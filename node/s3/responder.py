@@ -10,10 +10,10 @@ from node import limits
 from node.http.asgi import Headers, Send
 from node.observe.metrics.requests import RequestMetrics
 from node.s3.admission import Permit
+from node.s3.errors import XML_HEADER
 from node.s3.types import Reply
 from node.xml_writer import DECLARATION
 
-XML = (b"Content-Type", b"application/xml")
 _DECLARATION = DECLARATION.encode()
 
 
@@ -50,7 +50,7 @@ class Responder:
             await asyncio.sleep(limits.RESPONSE_KEEPALIVE_INTERVAL_S)
             blank = b" "
             if not self.is_late:
-                await self.start(200, [XML])
+                await self.start(200, [XML_HEADER])
                 self.is_late = True
                 blank = _DECLARATION
             await self._send({"type": "http.response.body", "body": blank, "more_body": True})

@@ -90,16 +90,13 @@ def _unquoted(raw: bytes) -> bytes:
     return unquote_to_bytes(raw.replace(b"+", b" "))
 
 
-def header_map(header_list: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
+def headers_to_dict(header_list: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
     """Returns the headers by lower-case name. Repeated headers are joined with commas."""
     headers: dict[str, str] = {}
     for raw_name, raw_value in header_list:
         name = raw_name.decode("latin-1")
         value = raw_value.decode("latin-1")
-        if name in headers:
-            headers[name] = f"{headers[name]},{value}"
-        else:
-            headers[name] = value
+        headers[name] = f"{headers[name]},{value}" if name in headers else value
     return headers
 
 
@@ -139,7 +136,7 @@ class Router:
 
     def route(self, request: Request) -> Operation:
         """Sets the request's bucket, key, query and headers, and returns its operation. Raises ClientError."""
-        request.headers = header_map(request.header_list)
+        request.headers = headers_to_dict(request.header_list)
         request.host = request.headers.get("host", "")
         if self._website_domain and (
             site := virtual_hosted_bucket(request.host, self._website_domain)
@@ -194,7 +191,7 @@ class Router:
             for name, value in request.header_list
             if name != b"authorization" and not name.startswith(b"x-amz-")
         ]
-        request.headers = header_map(request.header_list)
+        request.headers = headers_to_dict(request.header_list)
         check_bucket_name(bucket)
         check_key(request.key)
         request.operation = self._pick(ResourceLevel.PAGE, request)

@@ -41,7 +41,7 @@ class BodyKind(StrEnum):
 
 
 class Access(Protocol):
-    """Authorizes requests. Implemented in node.s3.authorization.access."""
+    """Authorizes S3 requests. The package node.s3.authorization implements it."""
 
     async def rules(self, bucket: str, *, deadline: float) -> BucketRules: ...
     async def rules_of(self, info: BucketInfo, *, deadline: float) -> BucketRules: ...

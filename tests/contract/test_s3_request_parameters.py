@@ -141,16 +141,16 @@ def example(world: S3TestServer, operation: str) -> SampleRequest:
 def asked(monkeypatch: pytest.MonkeyPatch) -> set[str]:
     """The header and query parameter names that the server looks up."""
     found: set[str] = set()
-    header_map, parse_query = routing.header_map, routing.parse_query
+    headers_to_dict, parse_query = routing.headers_to_dict, routing.parse_query
 
     def headers_of(given: Any) -> dict[str, str]:
-        return Recorded(header_map(given), found)
+        return Recorded(headers_to_dict(given), found)
 
     def query_of(raw: bytes) -> tuple[dict[str, str], Any]:
         query, invalid = parse_query(raw)
         return Recorded(query, found), invalid
 
-    monkeypatch.setattr(routing, "header_map", headers_of)
+    monkeypatch.setattr(routing, "headers_to_dict", headers_of)
     monkeypatch.setattr(routing, "parse_query", query_of)
     return found
 

@@ -42,14 +42,14 @@ class RowStore(LocalStore):
 def opened(monkeypatch: pytest.MonkeyPatch) -> list[DirectBodyReader]:
     """Records the direct body readers that were used."""
     found: list[DirectBodyReader] = []
-    begin = DirectBodyReader.offer
+    begin = DirectBodyReader.start_reading
 
-    def offer(self: DirectBodyReader, view: memoryview) -> None:
+    def start_reading(self: DirectBodyReader, view: memoryview) -> None:
         if self not in found:
             found.append(self)
         begin(self, view)
 
-    monkeypatch.setattr(DirectBodyReader, "offer", offer)
+    monkeypatch.setattr(DirectBodyReader, "start_reading", start_reading)
     return found
 
 

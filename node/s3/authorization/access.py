@@ -141,7 +141,6 @@ class Access:
         )
 
     async def cors_headers(self, request: Request) -> list[tuple[bytes, bytes]]:
-        """Returns the CORS response headers for a cross-origin request."""
         origin = request.headers["origin"]
         if cors.is_presigned_origin(request.query, origin):
             return cors.PRESIGNED_RULE.headers_for(origin, ())
@@ -202,7 +201,6 @@ class Access:
             raise AuthError("AccessDenied", "Access Denied")
 
     async def may_list(self, request: Request, info: BucketInfo) -> bool:
-        """Returns whether the caller may list the objects of the bucket that `info` describes."""
         assert request.caller is not None
         if request.caller.is_root:
             return True
@@ -299,7 +297,6 @@ class Access:
     async def _granted(
         self, request: Request, rules: BucketRules, action: str, target: TargetResource
     ) -> bool:
-        """Returns whether the bucket's or the object's ACL grants the action."""
         callers = _names_of(request, ignore_public="IgnorePublicAcls" in rules.blocked)
         owner_id = canonical_id(rules.owner)
         permission = _BY_BUCKET_ACL.get(action, "")
@@ -316,7 +313,6 @@ class Access:
         return acl.allows(text, canonical_id(owner), _BY_OBJECT_ACL[action], callers)
 
     async def _version(self, target: TargetResource, deadline: float) -> Record | None:
-        """Returns the target's record, or None if it does not exist."""
         try:
             return await self._head(target, deadline)
         except (NoSuchKey, NoSuchVersion, IsDeleteMarker):
@@ -329,7 +325,6 @@ class Access:
 
 
 def _names_of(request: Request, *, ignore_public: bool) -> frozenset[str]:
-    """Returns the ACL grantees that match the caller."""
     caller = request.caller
     assert caller is not None
     if caller.anonymous:
@@ -360,5 +355,4 @@ def ownership_of(settings: Mapping[str, str]) -> str:
 
 
 def public_access_block_flags(text: str) -> frozenset[str]:
-    """Returns the enabled flags of a stored PublicAccessBlockConfiguration."""
     return frozenset(_TRUE.findall(text))

@@ -97,7 +97,6 @@ async def _grantee(request: Request, grantee: str) -> Xml:
 async def _requested_acl(
     request: Request, rules: BucketRules, owner: str, bucket_owner: str
 ) -> str:
-    """Returns the validated ACL from the request's headers or body."""
     owner_id = canonical_id(owner)
     text = acl.from_headers(request.headers, owner_id, canonical_id(bucket_owner))
     if text is not None and request.document:
@@ -149,7 +148,6 @@ async def new_object_ownership(request: Request) -> tuple[str, dict[str, str]]:
 
 
 def new_bucket_acl_settings(request: Request) -> dict[str, str]:
-    """Returns the ownership and ACL settings from the CreateBucket headers."""
     headers, owner_id = request.headers, canonical_id(request.owner)
     ownership = headers.get("x-amz-object-ownership", "")
     if ownership and ownership not in OWNERSHIPS:

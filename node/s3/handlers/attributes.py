@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from node import limits
 from node.buckets.encryption import check_customer_key
 from node.errors import CodedError
 from node.model.cold_storage import storage_class
@@ -55,12 +54,8 @@ async def get_attributes(request: Request) -> Reply:
 
 def _parts(request: Request, record: Record) -> Xml:
     headers = request.headers
-    limit = min(
-        codec.parse_integer(headers.get("x-amz-max-parts", "1000"), "max-parts", 0, 2**31 - 1),
-        limits.MAX_LIST_KEYS,
-    )
-    after = codec.parse_integer(
-        headers.get("x-amz-part-number-marker", "0"), "part-number-marker", 0, 2**31 - 1
+    limit, after = codec.parse_part_paging(
+        headers.get("x-amz-max-parts", "1000"), headers.get("x-amz-part-number-marker", "0")
     )
     left = [part for part in record.parts if part.number > after]
     page = left[:limit]

@@ -46,7 +46,6 @@ async def delete_many(request: Request) -> Reply:
 
 
 async def _allowed(request: Request, entry: xml_bodies.DeleteEntry) -> Deletion:
-    """Validates and authorizes one entry, and returns its deletion."""
     names.check_key(entry.key)
     action = "s3:DeleteObjectVersion" if entry.version_id else "s3:DeleteObject"
     version = requested_version(entry.version_id or None)

@@ -1,7 +1,6 @@
 """Handlers for bucket configuration documents, which are stored and returned as the client wrote them.
 
-Each `Configuration` is one subresource with its GET, PUT and DELETE handlers. Its `check` rejects anything that
-Holdfast does not implement.
+Each subresource has GET, PUT and DELETE handlers. Its `check` rejects anything that Holdfast does not implement.
 """
 
 from __future__ import annotations
@@ -58,8 +57,8 @@ class Configuration:
     """A bucket subresource that is stored as an XML document in the bucket setting `setting`.
 
     Without a document, GET raises `missing` (code and message) or returns `default` inside the root element. If
-    both are set, the default applies until it is deleted. `fits` raises if the new document conflicts with other
-    settings.
+    both are set, the default applies until it is deleted. `check_conflicts` raises if the new document conflicts with
+    other settings.
     """
 
     setting: str
@@ -68,7 +67,7 @@ class Configuration:
     check: Callable[[Element], object]
     missing: tuple[str, str] = ("", "")
     default: Xml | None = None
-    fits: Callable[[Mapping[str, str]], None] = lambda settings: None
+    check_conflicts: Callable[[Mapping[str, str]], None] = lambda settings: None
     put_status: int = 200
     at_once: bool = False  # no node may keep using cached settings
     derived: Callable[[Element], dict[str, str]] = lambda document: {}  # related settings
@@ -95,7 +94,7 @@ class Configuration:
         def change(settings: dict[str, str]) -> None:
             settings[self.setting] = text
             settings.update(derived)
-            self.fits(settings)
+            self.check_conflicts(settings)
 
         await request.store.configure_bucket(
             request.bucket, change, at_once=self.at_once, deadline=request.deadline
@@ -200,7 +199,7 @@ OWNERSHIP = Configuration(
         "The bucket ownership controls were not found",
     ),
     default=fields(Rule=fields(ObjectOwnership=rules.ENFORCED)),
-    fits=_check_no_acl,
+    check_conflicts=_check_no_acl,
 )
 
 CORS = Configuration(
@@ -287,10 +286,8 @@ ACCELERATE = Configuration(
 
 # ---- Requester Pays ------------------------------------------------------------------------------
 def _check_payer(document: Element) -> None:
-    if grammar.child_text(document, "Payer") not in (
-        requester_pays.REQUESTER,
-        requester_pays.OWNER,
-    ):
+    payer = grammar.child_text(document, "Payer")
+    if payer not in (requester_pays.REQUESTER, requester_pays.OWNER):
         raise malformed()
 
 
@@ -344,17 +341,20 @@ LOGGING = Configuration(
 )
 
 
+async def find_bucket_owner(request: Request, bucket: str) -> str | None:
+    try:
+        return (await request.store.head_bucket(bucket, deadline=request.deadline)).owner
+    except NoSuchBucket:
+        return None
+
+
 async def put_logging(request: Request) -> Reply:
     """Configures access logging. The target bucket must have the same owner and be writable by the caller."""
     document = grammar.parse_document(request.document, LOGGING.root, LOGGING.grammar)
     target = _log_target(document)
     if target is not None:
         source = await request.store.head_bucket(request.bucket, deadline=request.deadline)
-        try:
-            destination = await request.store.head_bucket(target.bucket, deadline=request.deadline)
-        except NoSuchBucket:
-            destination = None
-        if destination is None or destination.owner != source.owner:
+        if await find_bucket_owner(request, target.bucket) != source.owner:
             raise CodedError(
                 "InvalidTargetBucketForLogging",
                 "The target bucket for logging does not exist or has another owner.",
@@ -473,7 +473,7 @@ REPLICATION = Configuration(
         "DeleteMarkerReplication": "Status?",
     },
     check=replication.parse_rules,
-    fits=_check_versioning,
+    check_conflicts=_check_versioning,
     at_once=True,
     missing=(
         "ReplicationConfigurationNotFoundError",

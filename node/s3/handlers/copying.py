@@ -62,7 +62,6 @@ def _source_header(version: str) -> Headers:
 
 
 def _directive(request: Request, header: str) -> bool:
-    """Returns whether the directive header is REPLACE."""
     value = request.headers.get(header, "COPY").upper()
     if value not in ("COPY", "REPLACE"):
         raise CodedError(

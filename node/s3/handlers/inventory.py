@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node import limits
-from node.errors import CodedError, NoSuchBucket
+from node.errors import CodedError
 from node.model.inventory_manifest import data_key
 from node.model.inventory_rules import (
     Inventory,
@@ -11,6 +11,7 @@ from node.model.inventory_rules import (
     store_documents,
     stored_configurations,
 )
+from node.s3.handlers.configuration import find_bucket_owner
 from node.s3.messages import codec, grammar
 from node.s3.types import Reply, Request, document_reply, xml_reply
 from node.xml_writer import Xml, fields
@@ -83,16 +84,9 @@ async def put(request: Request) -> Reply:
 
 async def _check_destination(request: Request, inventory: Inventory) -> None:
     source = await request.store.head_bucket(request.bucket, deadline=request.deadline)
-    try:
-        destination = await request.store.head_bucket(inventory.bucket, deadline=request.deadline)
-    except NoSuchBucket:
-        destination = None
+    owner = await find_bucket_owner(request, inventory.bucket)
     account = request.services.identity.account_of(source.owner)
-    if (
-        destination is None
-        or destination.owner != source.owner
-        or inventory.account not in ("", account)
-    ):
+    if owner != source.owner or inventory.account not in ("", account):
         raise CodedError(
             "InvalidS3DestinationBucket",
             "The destination bucket does not exist or has another owner.",

@@ -131,12 +131,8 @@ async def abort(request: Request) -> Reply:
 
 async def list_parts(request: Request) -> Reply:
     query = request.query
-    limit = min(
-        codec.parse_integer(query.get("max-parts") or "1000", "max-parts", 0, 2**31 - 1),
-        limits.MAX_LIST_KEYS,
-    )
-    after = codec.parse_integer(
-        query.get("part-number-marker") or "0", "part-number-marker", 0, 2**31 - 1
+    limit, after = codec.parse_part_paging(
+        query.get("max-parts") or "1000", query.get("part-number-marker") or "0"
     )
     found = await request.store.list_parts(
         request.bucket,

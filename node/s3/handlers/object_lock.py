@@ -100,7 +100,6 @@ def _period(unit: str, text: str) -> int:
 
 
 def new_bucket_lock_settings(headers: Mapping[str, str]) -> dict[str, str]:
-    """Returns the Object Lock settings from the CreateBucket headers."""
     asked = headers.get("x-amz-bucket-object-lock-enabled", "false").lower()
     if asked not in ("true", "false"):
         raise CodedError(

@@ -46,9 +46,7 @@ _PART_BYTES = limits.MIN_PART_BYTES
 
 async def post(request: Request) -> Reply:
     assert request.auth is not None
-    length = {
-        name: request.headers[name] for name in ("content-length",) if name in request.headers
-    }
+    length = {name: value for name, value in request.headers.items() if name == "content-length"}
     body = open_body(
         request.receive,
         length,

@@ -52,7 +52,7 @@ async def copy_request_headers(
 
 
 async def rewrite(request: Request, source: Record, version: str) -> Record:
-    """Copies `source` onto its own key. The request has the headers from `copy_request_headers` and is authorized.
+    """Copies `source` onto its own key. The request has the headers built above and is authorized.
 
     Raises PreconditionFailed if another client has replaced the object since `source` was read.
     """

@@ -2,7 +2,7 @@
 
 `readinto` fills the object layer's stripe buffers. Holdfast's own server reads the socket directly into them
 (node.http.body_reader). A framed body, or one from another server, arrives as ASGI messages and is copied once. The
-object layer then calls `digest` on each buffer in a worker thread. `finish` reads the remaining framing (last
+object layer then hashes each buffer in a worker thread. `finish` reads the remaining framing (last
 chunk, trailers) and compares every digest that the client sent. The first read sends 100 Continue, so a body can be
 constructed at any time but must be read only after its request was admitted.
 """

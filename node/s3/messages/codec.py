@@ -10,6 +10,7 @@ from email.utils import format_datetime, parsedate_to_datetime
 from functools import lru_cache
 from urllib.parse import quote, unquote_to_bytes
 
+from node import limits
 from node.errors import CodedError
 
 NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
@@ -102,20 +103,18 @@ def parse_integer(text: str, name: str, low: int, high: int) -> int:
             raise ValueError
         value = int(text)
     except ValueError:
-        raise CodedError(
-            "InvalidArgument",
-            f"Provided {name} not an integer or within integer range",
-            ArgumentName=name,
-            ArgumentValue=text[:100],
-        ) from None
-    if not low <= value <= high:
-        raise CodedError(
-            "InvalidArgument",
-            f"Argument {name} must be an integer between {low} and {high}",
-            ArgumentName=name,
-            ArgumentValue=text[:100],
-        )
-    return value
+        message = f"Provided {name} not an integer or within integer range"
+    else:
+        if low <= value <= high:
+            return value
+        message = f"Argument {name} must be an integer between {low} and {high}"
+    raise CodedError("InvalidArgument", message, ArgumentName=name, ArgumentValue=text[:100])
+
+
+def parse_part_paging(max_parts: str, marker: str) -> tuple[int, int]:
+    """Returns the size of a page of parts, and the part number after which it starts."""
+    limit = min(parse_integer(max_parts, "max-parts", 0, 2**31 - 1), limits.MAX_LIST_KEYS)
+    return limit, parse_integer(marker, "part-number-marker", 0, 2**31 - 1)
 
 
 def text_header(name: bytes, value: str) -> tuple[bytes, bytes]:

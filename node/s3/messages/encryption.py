@@ -95,7 +95,6 @@ def _wrong(name: str, message: str, **details: str) -> CodedError:
 
 
 def encryption_headers(system: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
-    """Returns the encryption response headers for a record's system metadata."""
     method = system.get(METHOD)
     if method is None:
         return []

@@ -85,7 +85,6 @@ def parse(data: bytes, root: str) -> Element:
 
 
 def local_name(tag: str) -> str:
-    """Returns an element's name without its namespace."""
     return tag.rpartition("}")[2]
 
 

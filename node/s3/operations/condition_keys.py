@@ -29,7 +29,6 @@ def legal_hold(request: Request) -> Mapping[str, Any]:
 
 
 def new_bucket(request: Request) -> Mapping[str, Any]:
-    """Returns the condition keys for a new bucket's location and tags."""
     if not request.document.strip():
         return {}
     place = xml_bodies.location_constraint(request.document)
