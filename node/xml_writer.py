@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from functools import lru_cache
 from itertools import repeat
+from operator import attrgetter
 from typing import LiteralString, TypeAlias, cast
 
 import msgspec
@@ -17,7 +19,8 @@ _SPECIAL = re.compile("[&<>\"'\x00-\x1f\x7f\ufffe\uffff]")
 _NAMED = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "'": "&#39;"}
 # UTF-8 bytes that are not part of any special character. 0xEF starts U+FFFE and U+FFFF.
 _PLAIN_BYTES = bytes(byte for byte in range(0x20, 0x100) if byte not in b"&<>\"'\x7f\xef")
-_FEW_ROWS = 3  # up to this many, escaping each value is faster than scanning columns
+_MARKUP = attrgetter("markup")
+_FEW_ROWS = 5  # up to this many, escaping each value is faster than scanning columns
 _ILLEGAL = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 
 
@@ -47,14 +50,16 @@ def replace_illegal_characters(text: str) -> str:
 
 
 def _serialize(content: Content) -> str:
-    if isinstance(content, str):
-        return escape(content)
+    if type(content) is int:
+        return f"{content}"
+    if type(content) is bool:
+        return "true" if content else "false"
     if isinstance(content, Xml):
         return content.markup
+    if isinstance(content, str):
+        return escape(content)
     if isinstance(content, list):
-        return "".join([item.markup for item in content])
-    if isinstance(content, bool):
-        return "true" if content else "false"
+        return "".join(map(_MARKUP, content))
     return "" if content is None else f"{content:d}"
 
 
@@ -66,30 +71,40 @@ def element(name: str, *content: Content, attributes: Mapping[str, str] | None =
     start = name
     for attribute, value in attributes.items() if attributes else ():
         start += f' {attribute}="{escape(value)}"'
-    markup = ""
+    return Xml(f"<{start}>{''.join(map(_serialize, content))}</{name}>")
+
+
+def encode_document(root: str, namespace: str, content: Iterable[Content]) -> bytes:
+    """Returns the bytes of a complete document, with less overhead than `element`."""
+    markup = _document_start(root, namespace)
     for item in content:
         markup += item.markup if type(item) is Xml else _serialize(item)
-    return Xml(f"<{start}>{markup}</{name}>")
+    return f"{markup}</{root}>".encode("utf-8", "replace")
+
+
+@lru_cache(maxsize=256)
+def _document_start(root: str, namespace: str) -> str:
+    return f'{DECLARATION}<{root} xmlns="{escape(namespace)}">'
 
 
 def fields(**values: Content) -> Xml:
     """Returns one element for each argument that is not None, in argument order."""
     markup = ""
     for name, value in values.items():
-        if type(value) is str and _SPECIAL.search(value) is None:  # the usual case, without calls
-            markup += f"<{name}>{value}</{name}>"
-        elif value is not None:
+        if value is None:
+            continue
+        if type(value) is not str or _SPECIAL.search(value):
             markup += f"<{name}>{_serialize(value)}</{name}>"
+        else:  # plain text, the usual case
+            markup += f"<{name}>{value}</{name}>"
     return Xml(markup)
 
 
 def rows(template: LiteralString, *columns: Sequence[str] | Sequence[Xml]) -> list[Xml]:
     """Fills each %s of `template` from one column, once per row. For listings, where `fields` is too slow."""
     count = len(columns[0])
-    if not count:
-        return []
     if count <= _FEW_ROWS:
-        return [_fill_row(template, row) for row in zip(*columns, strict=True)]
+        return [*map(_fill_row, repeat(template), zip(*columns, strict=True))] if count else []
     first, *literals = template.split("%s")
     parts: list[Iterable[str]] = [repeat(first, count)]
     for values, literal in zip(columns, literals, strict=True):
@@ -98,7 +113,12 @@ def rows(template: LiteralString, *columns: Sequence[str] | Sequence[Xml]) -> li
 
 
 def _fill_row(template: str, row: Iterable[str | Xml]) -> Xml:
-    texts = [value.markup if isinstance(value, Xml) else escape(value) for value in row]
+    texts = []
+    for value in row:
+        if isinstance(value, Xml):
+            texts.append(value.markup)
+        else:
+            texts.append(value if value.isalnum() else escape(value))
     return Xml(template % tuple(texts))
 
 

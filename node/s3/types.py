@@ -17,8 +17,9 @@ from node.model.objects import ObjectReader
 from node.objects.store import ObjectStore
 from node.runtime.interfaces import Clock, Rng
 from node.s3.bucket_rules import BucketRules
+from node.s3.errors import XML_HEADER
 from node.s3.messages.codec import NAMESPACE
-from node.xml_writer import Content, Xml, element
+from node.xml_writer import Content, Xml, encode_document
 
 
 class ResourceLevel(StrEnum):
@@ -189,8 +190,8 @@ class Operation:
 
 
 def xml_reply(root: str, *content: Content, namespace: str = NAMESPACE) -> Reply:
-    return document_reply(element(root, *content, attributes={"xmlns": namespace}))
+    return Reply(200, [XML_HEADER], encode_document(root, namespace, content))
 
 
 def document_reply(document: Xml) -> Reply:
-    return Reply(headers=[(b"Content-Type", b"application/xml")], body=document.encode())
+    return Reply(headers=[XML_HEADER], body=document.encode())

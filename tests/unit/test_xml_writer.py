@@ -8,7 +8,14 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from node.xml_writer import EMPTY, element, fields, replace_illegal_characters, rows
+from node.xml_writer import (
+    EMPTY,
+    element,
+    encode_document,
+    fields,
+    replace_illegal_characters,
+    rows,
+)
 
 
 @given(st.text().map(replace_illegal_characters))
@@ -27,6 +34,13 @@ def test_text_never_becomes_markup(text: str) -> None:
 @example(["plain"] * 8 + ["\x7f"])
 def test_rows_escape_like_elements(texts: list[str]) -> None:
     assert rows("<a>%s</a>", texts) == [element("a", text) for text in texts]
+
+
+@given(st.text())
+def test_a_document_equals_its_root_element(text: str) -> None:
+    content = (text, fields(a=text), [fields(b=1)], None)
+    root = element("root", *content, attributes={"xmlns": text})
+    assert encode_document("root", text, content) == root.encode()
 
 
 def test_fields_keep_their_order_and_omit_only_none() -> None:
