@@ -59,7 +59,7 @@ class DryRunStore(ObjectStore):
 
     def __init__(self, services: Services) -> None:
         self._store = services.store
-        super().__init__(self._store.cases)
+        super().__init__(self._store.deps, self._store.access_log)
         self.drafts: dict[str, BucketInfo] = {}
         self.client = LocalS3Client(replace(services, get_store=lambda: self))
 
@@ -71,8 +71,8 @@ class DryRunStore(ObjectStore):
             self.drafts[bucket] = await self._store.head_bucket(bucket, deadline=deadline)
         return self.drafts[bucket]
 
-    async def known_bucket(self, bucket: str, *, deadline: float) -> BucketInfo:
-        return await self.head_bucket(bucket, deadline=deadline)
+    def known_bucket(self, bucket: str, *, deadline: float) -> Awaitable[BucketInfo]:
+        return self.head_bucket(bucket, deadline=deadline)
 
     async def create_bucket(
         self, bucket: str, owner: str, *, settings: Mapping[str, str] = NO_SETTINGS, deadline: float

@@ -11,12 +11,7 @@ from node.protocol.record import Record
 from node.s3.authorization import acl
 from node.s3.authorization.access import OWNERSHIP
 from node.s3.bucket_rules import ENFORCED, PREFERRED, BucketRules
-from node.s3.handlers.configuration import (
-    OWNERSHIPS,
-    acls_disabled,
-    ownership_document,
-    remove_setting,
-)
+from node.s3.handlers import configuration
 from node.s3.handlers.steps.object_records import head_record, update_record
 from node.s3.messages.grammar import XSI
 from node.s3.response_fields import owner_element
@@ -43,7 +38,7 @@ async def _store_bucket_acl(request: Request, text: str) -> None:
     if text:
         await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
     else:
-        await remove_setting(request, ACL)
+        await configuration.remove_setting(request, ACL)
 
 
 async def reset_bucket_acl(request: Request, text: str) -> None:
@@ -150,12 +145,12 @@ async def new_object_ownership(request: Request) -> tuple[str, dict[str, str]]:
 def new_bucket_acl_settings(request: Request) -> dict[str, str]:
     headers, owner_id = request.headers, canonical_id(request.owner)
     ownership = headers.get("x-amz-object-ownership", "")
-    if ownership and ownership not in OWNERSHIPS:
+    if ownership and ownership not in configuration.OWNERSHIPS:
         raise CodedError(
             "InvalidArgument", f"Invalid x-amz-object-ownership header: {ownership[:100]}"
         )
     text = acl.from_headers(headers, owner_id, owner_id)
     if text and ownership in ("", ENFORCED):
-        raise acls_disabled()
-    settings = {OWNERSHIP: ownership_document(ownership)} if ownership else {}
+        raise configuration.acls_disabled()
+    settings = {OWNERSHIP: configuration.ownership_document(ownership)} if ownership else {}
     return settings | ({ACL: text} if text else {})

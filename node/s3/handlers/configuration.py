@@ -114,17 +114,15 @@ class Configuration:
 
 
 async def remove_setting(request: Request, setting: str) -> None:
+    """Removes a bucket setting and those derived from it, which are named SETTING-*."""
+
+    def change(settings: dict[str, str]) -> None:
+        for name in [n for n in settings if n == setting or n.startswith(f"{setting}-")]:
+            del settings[name]
+
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if setting in info.settings:
-        await request.store.configure_bucket(
-            request.bucket, lambda settings: _drop(settings, setting), deadline=request.deadline
-        )
-
-
-def _drop(settings: dict[str, str], setting: str) -> None:
-    """Removes a setting and those derived from it, which are named SETTING-*."""
-    for name in [n for n in settings if n == setting or n.startswith(f"{setting}-")]:
-        del settings[name]
+        await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
 
 
 TAGGING_GRAMMAR = {"Tagging": "TagSet", "TagSet": "Tag*", "Tag": "Key Value"}

@@ -62,7 +62,8 @@ def write_conditions(headers: Mapping[str, str]) -> Conditions:
         return NO_CONDITIONS
     found = conditions(headers)
     if len(found.if_match) > 1:
-        raise not_implemented("If-Match", "If-Match must contain a single ETag on a write")
+        message = "If-Match must contain a single ETag on a write"
+        raise CodedError("NotImplemented", message, Header="If-Match")
     return Conditions(if_match=found.if_match, if_none_match=found.if_none_match)
 
 
@@ -246,10 +247,6 @@ def refuse_unsupported(headers: Mapping[str, str]) -> None:
         raise CodedError("InvalidStorageClass", "The storage class you specified is not valid")
 
 
-def not_implemented(name: str, message: str) -> CodedError:
-    return CodedError("NotImplemented", message, Header=name)
-
-
 def copy_source(text: str) -> tuple[str, str, str]:
     """Returns the bucket, key and version id (or "") in x-amz-copy-source. '+' is not decoded."""
     path, question, query = text.partition("?")
@@ -259,7 +256,8 @@ def copy_source(text: str) -> tuple[str, str, str]:
         if name != "versionId":
             path, version = text, ""
     if path.startswith("arn:"):
-        raise not_implemented("x-amz-copy-source", "Access points are not implemented")
+        message = "Access points are not implemented"
+        raise CodedError("NotImplemented", message, Header="x-amz-copy-source")
     decoded = codec.percent_decode(path.encode("latin-1", "replace"))
     bucket, _, key = decoded.removeprefix("/").partition("/")
     if not bucket or not key:

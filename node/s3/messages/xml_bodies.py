@@ -27,10 +27,6 @@ _OF_BUCKET = frozenset({"LocationConstraint", "Tags"})
 _OF_PART = frozenset({f"Checksum{name}" for name in ALGORITHMS})
 
 
-class _TooLarge(ValueError):
-    """The document has more elements or deeper nesting than any valid S3 document."""
-
-
 class _CappedBuilder(TreeBuilder):
     def __init__(self) -> None:
         super().__init__()
@@ -41,7 +37,7 @@ class _CappedBuilder(TreeBuilder):
         self._count += 1
         self._depth += 1
         if self._count > MAX_XML_ELEMENTS or self._depth > MAX_XML_DEPTH:
-            raise _TooLarge
+            raise ValueError("more elements or deeper nesting than any valid S3 document")
         return super().start(tag, attrs)
 
     def end(self, tag: str, /) -> Element:
@@ -77,7 +73,7 @@ def parse(data: bytes, root: str) -> Element:
             data = data.decode(mark).encode()
         parser.feed(data.lstrip(_BLANKS))  # tolerate blank lines before the declaration
         element: Element = parser.close()
-    except (ParseError, DefusedXmlException, _TooLarge, ValueError, LookupError):
+    except (ParseError, DefusedXmlException, ValueError, LookupError):
         raise malformed() from None
     if local_name(element.tag) != root:
         raise malformed()
