@@ -332,7 +332,7 @@ OPTIONS: tuple[Option, ...] = (
            "most one per 512 MiB of the memory limit"),
     Option(name="drive_reserve", parse=parse_reserve,
            help="space kept free on each drive for deletes and repair, as a percentage (2%) or a size (10GiB); "
-           "defaults to 1 %, and at least 1 GiB"),
+           "the default is 1 % of the drive or 1 GiB, whichever is larger, but 5 % on a drive under 20 GiB"),
     Option(name="direct_io", parse=_one_of("on", "off"), default="on",
            help="on: writes of large objects bypass the page cache on ext4 and XFS"),
     Option(name="log_level", parse=_one_of("debug", "info", "warning", "error"), default="info",

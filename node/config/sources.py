@@ -8,7 +8,7 @@ from __future__ import annotations
 import difflib
 import os
 import tomllib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -139,7 +139,8 @@ def _check_names(environ: Mapping[str, str], problems: list[str], warnings: list
         if name.startswith(_SERVICE_LINKS):
             warnings.append(f"{name} is ignored: it looks like a Kubernetes service link")
             continue
-        problems.append(f"{name} is unknown: {_nearest(name, sorted(VARIABLES))}")
+        hint = _suggest_name(name, VARIABLES)
+        problems.append(f"{name} is unknown: {hint} If it is not for Holdfast, unset it")
 
 
 def _report_foreign_variables(
@@ -163,9 +164,8 @@ def _report_foreign_variables(
             warnings.append(f"{theirs} is not read by Holdfast: the setting is called {name}")
 
 
-def _nearest(name: str, known: list[str]) -> str:
-    near = difflib.get_close_matches(name, known, n=1, cutoff=0.0)
-    return f"did you mean {near[0]}? If it is not for Holdfast, unset it"
+def _suggest_name(name: str, known: Iterable[str]) -> str:
+    return f"did you mean {difflib.get_close_matches(name, known, n=1, cutoff=0.0)[0]}?"
 
 
 def _read_file(path: Path, problems: list[str], warnings: list[str]) -> dict[str, str]:
@@ -177,7 +177,8 @@ def _read_file(path: Path, problems: list[str], warnings: list[str]) -> dict[str
     values: dict[str, str] = {}
     for name, value in table.items():
         if name not in BY_NAME:
-            problems.append(f"{path}: {name!r} is unknown: {_nearest(name, sorted(BY_NAME))}")
+            hint = _suggest_name(name, BY_NAME)
+            problems.append(f"{path}: {name!r} is unknown: {hint} Correct or remove this key")
         elif isinstance(value, list) and all(isinstance(item, str) for item in value):
             values[name] = " ".join(value)
         elif isinstance(value, str | int) and not isinstance(value, bool):

@@ -100,6 +100,14 @@ def test_a_wrong_file_is_refused(tmp_path: Path, text: str, message: str) -> Non
     assert message in problems_with(CONFIG=str(file))
 
 
+def test_hint_for_an_unknown_name_fits_its_source(tmp_path: Path) -> None:
+    file = tmp_path / "holdfast.toml"
+    file.write_text('regoin = "x"')
+    in_file, in_environment = problems_with(CONFIG=str(file)), problems_with(REGOIN="x")
+    assert "remove this key" in in_file and "unset" not in in_file
+    assert "unset it" in in_environment and "remove this key" not in in_environment
+
+
 def test_a_missing_file_is_refused(tmp_path: Path) -> None:
     assert "No such file" in problems_with(CONFIG=str(tmp_path / "none.toml"))
 
