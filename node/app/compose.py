@@ -39,12 +39,8 @@ from node.errors import CannotListen, HoldfastError, Unavailable
 from node.guard.guard import Guard
 from node.guard.memory_budget import split_memory_limit
 from node.identity.openid import TokenVerifier
-from node.limits import (
-    DRAIN_S,
-    DRIVE_BULK_GROUPS,
-    RECENT_REQUESTS,
-    UNLOCK_FLUSH_S,
-)
+from node.identity.service import derive_node_keks
+from node.limits import DRAIN_S, DRIVE_BULK_GROUPS, RECENT_REQUESTS, UNLOCK_FLUSH_S
 from node.observe.alerts import Alerts
 from node.observe.health import Health, Snapshot
 from node.observe.history import History
@@ -65,18 +61,6 @@ from node.status.health import snapshot
 from node.status.reports import StatusExchange
 
 CONSOLE_LOAD_S = 30.0  # delay before the console is loaded without a request
-_ENGINE_METHODS = (
-    Method.PREPARE,
-    Method.COMMIT,
-    Method.FINISH,
-    Method.DRIVE_OPS,
-    Method.LOCK,
-    Method.IDENTITY,
-    Method.INFO,
-    Method.ADMIN,
-    Method.BUCKET,
-)
-
 _NORMAL_STATES = frozenset({DriveState.ONLINE, DriveState.STARTING, DriveState.UNFORMATTED})
 
 
@@ -202,6 +186,7 @@ class Node:
             self.bootstrap,
             lambda: self.engine.rollback_check if self.engine else None,
         )
+        self.facts: StatusExchange = StatusExchange(self)
         self.inbound = PeerServer(
             me=me,
             peers=others,
@@ -215,7 +200,6 @@ class Node:
             on_life=self.membership.note_activity,
         )
         self.health = Health(self._snapshot)
-        self.facts: StatusExchange = StatusExchange(self)
         self.trace: RingBuffer[TracedRequest] = RingBuffer(RECENT_REQUESTS)
         self.history = History(self.metrics, self.clock)
         self.alerts = Alerts(settings.node, self.metrics, self.clock)
@@ -298,8 +282,8 @@ class Node:
             self.log.error("console failed to load", reason=str(error))
 
     def ready_engine(self, *, explain: bool = False) -> Engine:
-        """Returns the started engine or raises NotReady. `explain` names the cause, which only operators may see."""
-        if self.engine is None or not self.engine.started:
+        """Returns the engine or raises NotReady. `explain` names the cause, which only operators may see."""
+        if self.engine is None:
             cause = snapshot(self).not_ready_reason if explain else ""
             raise NotReady(f"the node is {cause or 'waiting for its cluster'}")
         return self.engine
@@ -313,11 +297,12 @@ class Node:
     async def _bring_up(self) -> None:
         cluster = await self.bootstrap.run()
         topology = build_topology(self.settings, cluster)
-        self.engine = engine = Engine(self, topology)
+        keks = await derive_node_keks(self.settings, topology.cluster_id, self.cpu)
+        self.engine = engine = Engine(self, topology, keks)
         self.guard.requests.took = engine.throttle.client_impact.request_took
-        self.inbound.handlers |= self.engine.handlers
-        self.bootstrap.on_change(self._on_format)
-        await self.engine.start(partial(main_process_jobs, self))
+        self.inbound.handlers |= engine.handlers
+        self.bootstrap.on_change(self._on_format)  # also applies changes made during key derivation
+        engine.start(main_process_jobs(self, engine))
         self.log.info(
             "node serving",
             cluster_id=cluster.cluster_id,
@@ -449,27 +434,21 @@ class Node:
         async def bootstrap(context: PeerContext, payload: bytes) -> bytes:
             return await self.handshake.handle(context.peer, payload, deadline=context.deadline)
 
-        def info(context: PeerContext, payload: bytes) -> bytes:
-            return self.facts.on_info(context, payload)
-
-        async def admin(context: PeerContext, payload: bytes) -> bytes:
-            return await self.facts.on_admin(context, payload)
-
         def not_yet(_context: PeerContext, _payload: bytes) -> bytes:
-            raise NotReady("the node is not ready yet")
+            raise NotReady("the node is waiting for its cluster")
 
-        engine = dict.fromkeys(_ENGINE_METHODS, not_yet)  # replaced when the engine is built
-        return {**engine, Method.FORMING: bootstrap, Method.INFO: info, Method.ADMIN: admin}
-
-    def _ready(self) -> Engine:
-        if self.engine is None:
-            raise NotReady("the node is not ready yet")
-        return self.engine
+        # The engine replaces `not_yet`. PeerServer handles HELLO, and heartbeats are not RPC calls.
+        unserved = (m for m in Method if m not in (Method.HELLO, Method.HEARTBEAT))
+        return dict.fromkeys(unserved, not_yet) | {
+            Method.FORMING: bootstrap,
+            Method.INFO: self.facts.on_info,
+            Method.ADMIN: self.facts.on_admin,
+        }
 
     async def _upload(
         self, context: PeerContext, header: bytes, data: AsyncIterator[bytes]
     ) -> bytes:
-        return await self._ready().storage.upload(context, header, data)
+        return await self.ready_engine().storage.upload(context, header, data)
 
     def _download(self, context: PeerContext, header: bytes) -> AsyncIterator[bytes | memoryview]:
-        return self._ready().storage.download(context, header)
+        return self.ready_engine().storage.download(context, header)

@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterable
-from typing import Any
+from collections.abc import Iterable
 
 from node.app.builders.data_path import build_cluster, build_data_path, build_lock_service
 from node.app.builders.maintenance import build_pools, build_rebalancer, build_rebuild, build_repair
@@ -29,13 +28,14 @@ from node.cluster.rollback_check import RollbackCheck
 from node.cluster.topology import Topology
 from node.drives.startup_classification import DriveProbe
 from node.errors import TargetFailed
+from node.identity.directory_encryption import KeyEncryptionKeys
 from node.identity.drive_copies import DriveCopies
 from node.identity.interfaces import Broadcaster
 from node.identity.kms.keys import VaultKeys
 from node.identity.kms.token import TokenRenewer
 from node.identity.master_keys import MasterKeys
 from node.identity.replica import VERSION_NAME
-from node.identity.service import Identity, create_identity
+from node.identity.service import create_identity
 from node.limits import (
     IDENTITY_CATCH_UP_TIMEOUT_S,
     UNLOCK_FLUSH_S,
@@ -48,7 +48,6 @@ from node.observe.log import get_logger
 from node.peer_api.identity_broadcast import PeerAndWorkerBroadcast, PeerBroadcast
 from node.peer_api.inbound import Handler, PeerContext
 from node.peer_api.storage import StorageHandlers
-from node.protocol.record import Record
 from node.quorum.erasure_sets import (
     CLIENTS,
     DRIVES_AVOIDED,
@@ -63,7 +62,6 @@ from node.repair.scrub import Scrubber
 from node.repair.tombstone_collector import TombstoneCollector
 from node.rpc.methods import Method
 from node.s3.authorization.acl import closest_canned_acl
-from node.s3.authorization.principals import PrincipalIdBackfill
 from node.s3.authorization.replication_role import ReplicationRole
 
 ACCESS_LOG_FLUSH_S = 2.0  # time to write pending access logs at shutdown
@@ -73,15 +71,12 @@ _RESPONSE_MARGIN_S = 0.1  # time for the response to reach the peer
 class Engine:
     """Holds, starts and stops the components that node.app.builders creates."""
 
-    identity: Identity  # set by start(), because deriving its keys is asynchronous
-    started = False
     vault_keys: VaultKeys | None
     vault_token: TokenRenewer | None
 
-    def __init__(self, node: Host, topology: Topology) -> None:
+    def __init__(self, node: Host, topology: Topology, keks: KeyEncryptionKeys) -> None:
         self._node = node
         self.topology = topology
-        self._role: ReplicationRole | None = None
         self.locks = self._lock_server()
         self.lock_service = build_lock_service(node, topology, self.locks)
         self.cluster = cluster = build_cluster(node, topology, self.locks)
@@ -98,6 +93,22 @@ class Engine:
         self.clients = ClientLoad(node.activity, self._clients_elsewhere)
         self.throttle = throttle = Throttle(node.clock, self.clients.count)
 
+        self.identity = create_identity(
+            node.settings,
+            topology.cluster_id,
+            len(topology.lock_servers),
+            documents=path.documents,
+            copies=self._copies(),
+            spread=self._broadcaster(),
+            guard=node.guard,
+            clock=node.clock,
+            rng=node.rng,
+            metrics=node.metrics.identity,
+            publish=node.membership.publish,
+            highest_seen=self._newest_identities,
+            below=self.pools.below,
+            keks=keks,
+        )
         own_keys = MasterKeys(lambda: self.identity, node.clock, node.rng)
         self.vault_keys, self.vault_token = build_vault(node, cluster, own_keys)
         endpoints = build_endpoints(node)
@@ -110,8 +121,9 @@ class Engine:
         self.cold, self.lifecycle = build_lifecycle(node, path, objects, endpoints, throttle)
         self.inventories = build_inventories(node, path, objects, throttle)
         self.delivery = build_notifications(node, path)
-        replicator = Replicator(
-            objects, endpoints, node.guard, node.clock, closest_canned_acl, self._may_copy
+        role = ReplicationRole(objects, self.identity, node.clock)
+        self.replicator = replicator = Replicator(
+            objects, endpoints, node.guard, node.clock, closest_canned_acl, role.may_copy
         )
         self.replication, self.resync = build_replication(node, path, objects, replicator, throttle)
         self.migration = MigrationService(
@@ -149,7 +161,7 @@ class Engine:
     @property
     def handlers(self) -> dict[Method, Handler]:
         """The peer methods that the engine serves."""
-        node, storage = self._node, self.storage
+        storage, has_workers = self.storage, self._node.notify_bucket_change is not None
         return {
             Method.PREPARE: storage.prepare,
             Method.COMMIT: storage.commit,
@@ -157,41 +169,16 @@ class Engine:
             Method.DRIVE_OPS: storage.run_ops,
             Method.LOCK: storage.lock,
             Method.IDENTITY: self._on_identity,
-            Method.INFO: node.facts.on_info,
-            Method.ADMIN: node.facts.on_admin,
-            Method.BUCKET: self._on_bucket
-            if node.notify_bucket_change
-            else self.buckets.on_changed,
+            Method.BUCKET: self._on_bucket if has_workers else self.buckets.on_changed,
         }
 
-    async def start(self, jobs: Callable[[Engine, PrincipalIdBackfill], Iterable[Job]]) -> None:
-        """Binds the drives, starts the lock server, loads the identities and then starts `jobs`."""
-        node = self._node
+    def start(self, jobs: Iterable[Job]) -> None:
+        """Binds the drives, then starts the lock server, the identity service and `jobs`."""
         self._bind(self.topology)
         self._start_services()
-        self.identity = await create_identity(
-            node.settings,
-            self.topology.cluster_id,
-            len(self.topology.lock_servers),
-            documents=self.data_path.documents,
-            copies=self._copies(),
-            spread=self._broadcaster(),
-            guard=node.guard,
-            clock=node.clock,
-            rng=node.rng,
-            cpu=node.cpu,
-            metrics=node.metrics.identity,
-            publish=node.membership.publish,
-            highest_seen=self._newest_identities,
-            below=self.pools.below,
-            known_keks=self._known_keks(),
-        )
-        self.identity.resize(len(self.topology.lock_servers))  # nodes may have joined meanwhile
         self.identity.start()
-        self._role = ReplicationRole(self.objects, self.identity, node.clock)
-        for job in jobs(self, PrincipalIdBackfill(self.objects, self.identity)):
+        for job in jobs:
             self.runner.start(job)
-        self.started = True
 
     # ---- overridden in workers (node.app.worker) ------------------------------------------------
     def _lock_server(self) -> LockServer:
@@ -216,9 +203,6 @@ class Engine:
             Job(name="vouch", interval_s=WATERMARK_STARTUP_INTERVAL_S, work=check, is_due=due)
         )
         self.locks.start()
-
-    def _known_keks(self) -> tuple[bytes, ...]:
-        return ()
 
     def _copies(self) -> DriveCopies:
         return DriveCopies(self._node.gate, self._node.clock)
@@ -254,8 +238,7 @@ class Engine:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(ACCESS_LOG_FLUSH_S):
                 await self.objects.access_log.deliver(everything=True)
-        if self.started:
-            await self.identity.close()
+        await self.identity.close()
         await self._flush_unlocks()
         await self.lock_service.aclose()
         await self.locks.stop()
@@ -264,7 +247,7 @@ class Engine:
         """Waits until one-way unlocks have arrived, which a response to a later call on the same lane proves."""
         membership = self._node.membership
         deadline = self._node.clock.monotonic() + UNLOCK_FLUSH_S
-        fan_out: FanOut[str, Any] = FanOut()
+        fan_out: FanOut[str, object] = FanOut()
         for peer in membership.alive():
             nothing = SetMember(peer, (), ())
             fan_out.add(peer, self.cluster.run_ops(nothing, (), deadline=deadline))
@@ -275,8 +258,7 @@ class Engine:
         self.topology = topology
         self.cluster.update(topology)
         self.lock_service.servers = topology.lock_servers
-        if self.started:
-            self.identity.resize(len(topology.lock_servers))
+        self.identity.resize(len(topology.lock_servers))
         self._bind(topology)
         for finding in drives:
             if finding.is_wrong_drive:
@@ -296,15 +278,6 @@ class Engine:
             slot = erasure_set.slots[position]
             self._node.gate.bind(slot.drive, slot.drive_id, f"{erasure_set.index}-{position}")
         self.rollback_check.adopt(topology)
-
-    async def _may_copy(
-        self, bucket: str, key: str, record: Record, destination: str, *, deadline: float
-    ) -> bool:
-        """Evaluates the bucket's replication role. The replication jobs start only after `_role` is set."""
-        role = self._role
-        return role is None or await role.may_copy(
-            bucket, key, record, destination, deadline=deadline
-        )
 
     async def _on_identity(self, _context: object, payload: bytes) -> bytes:
         answer = await self.identity.handle_announcement(payload)
@@ -326,14 +299,14 @@ class Engine:
         return [membership.published_by(peer, CLIENTS) for peer in membership.alive()]
 
     def gauge(self) -> None:
-        metrics = self._node.metrics
-        self._node.membership.publish(DRIVES_REBUILDING, self._node.gate.rebuilding())
-        self._node.membership.publish(VIEW, self.cluster.node_view_number)
-        self._node.membership.publish(CLIENTS, self.clients.tick())
+        metrics, publish = self._node.metrics, self._node.membership.publish
+        publish(DRIVES_REBUILDING, self._node.gate.rebuilding())
+        publish(VIEW, self.cluster.node_view_number)
+        publish(CLIENTS, self.clients.tick())
         for name, revision in self.rebalancer.publish().items():
-            self._node.membership.publish(name, revision)
-        self._node.membership.publish(DRIVES_ONLINE, self._node.gate.online())
-        self._node.membership.publish(DRIVES_AVOIDED, self.cluster.own_avoided())
+            publish(name, revision)
+        publish(DRIVES_ONLINE, self._node.gate.online())
+        publish(DRIVES_AVOIDED, self.cluster.own_avoided())
         metrics.locks.locks_held(self.locks.table.size)
         metrics.locks.locks_broken(self.locks.table.broken)
         self.cluster.latencies.evaluate(metrics.quorum)

@@ -42,10 +42,8 @@ VAULT_TOKEN_READ_S = 1.0  # between reads of the token file
 JobRun = Callable[[], Awaitable[object]]
 
 
-def main_process_jobs(
-    node: Host, engine: Engine, conversion: PrincipalIdBackfill
-) -> tuple[Job, ...]:
-    """Returns the jobs of the main process. The engine must have loaded its identities."""
+def main_process_jobs(node: Host, engine: Engine) -> tuple[Job, ...]:
+    backfill = PrincipalIdBackfill(engine.objects, engine.identity)
     pause, now, token = engine.pause, node.clock.monotonic, engine.vault_token
 
     async def heal() -> None:
@@ -140,7 +138,7 @@ def main_process_jobs(
         ),
         make_job("resync", RESYNC_INTERVAL_S, engine.resync.run_once, once_serving()),
         make_job("migrate", MIGRATION_INTERVAL_S, engine.migration.worker.run_once),
-        Job("identity_refresh", KEY_USE_STORE_INTERVAL_S, conversion.run_once, conversion.is_due),
+        Job("identity_refresh", KEY_USE_STORE_INTERVAL_S, backfill.run_once, backfill.is_due),
         *per_process_jobs(engine),
     )
 

@@ -13,7 +13,6 @@ import asyncio
 import contextlib
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
-from functools import partial
 
 from locks.messages import Reply, Request
 from locks.messages import decode as decode_message
@@ -35,11 +34,13 @@ from node.cluster.lock_server import LockServer
 from node.cluster.pools import LEVEL
 from node.cluster.topology import Topology, build_topology
 from node.config.settings import Settings
-from node.drives.format import Format, decode_format
+from node.drives.format import decode_format
 from node.errors import ConfigError, TargetFailed
 from node.iam_api.api import QueryApi
+from node.identity.directory_encryption import KeyEncryptionKeys
 from node.identity.drive_copies import DriveCopies
 from node.identity.replica import decode_announcement
+from node.identity.service import derive_node_keks
 from node.limits import (
     ARCHIVE_BYTES,
     CERTIFICATE_CHECK_INTERVAL_S,
@@ -55,7 +56,6 @@ from node.observe.worker_metrics import MetricsReporter
 from node.rpc.errors import PeerRefused
 from node.runtime.scheduling import aligned_delay
 from node.s3.app import S3App
-from node.s3.authorization.principals import PrincipalIdBackfill
 
 REPORT_INTERVAL_S = 0.5  # between reports to the main process
 WORKER_START_TIMEOUT_S = 10.0  # for a new worker to become ready
@@ -75,13 +75,12 @@ class Worker(Node):
         pid: int,
     ) -> None:
         self._listen_early = start.listen_early
-        self.keks = start.keks
         self._connect = connect
         self._pid = pid
         self._main: MessageChannel | None = None
         self.stopping = asyncio.Event()
         self._serves = asyncio.Event()
-        self._format: tuple[Format, tuple[int, ...]] | None = None
+        self._format: messages.FormatUpdate | None = None
         self._format_known = asyncio.Event()
         self.announced_identities = 0
         self.audit_full = False
@@ -90,6 +89,7 @@ class Worker(Node):
         super().__init__(settings, machine, incarnation=start.incarnation, number=start.number)
         self.epochs = self._written = SharedEpochCache(forward_observed=False)
         self.notify_bucket_change = self._notify_main_process
+        self.guard.requests.took = self._note_took
         self._metric_sender = MetricsReporter(self.metrics)
         self._last_seen_at = self.clock.monotonic()
 
@@ -136,25 +136,24 @@ class Worker(Node):
         return b""
 
     def _on_format_update(self, payload: bytes) -> bytes:
-        update = messages.decode_format_update(payload)
-        self._format = decode_format(update.format), update.left_out
-        self.bootstrap.cluster = self._format[0]
+        self._format = update = messages.decode_format_update(payload)
+        self.bootstrap.cluster = cluster = decode_format(update.format)
         self._format_known.set()
         if self.engine is not None:
-            self.engine.adopt(build_topology(self.settings, self._format[0]), ())
+            self.engine.adopt(build_topology(self.settings, cluster), ())
             self._leave_out()
             self._report()
         return b""
 
     def _leave_out(self) -> None:
         assert self._format is not None
-        for drive in self._format[1]:
+        for drive in self._format.left_out:
             self.gate.bind(drive, b"")
 
     async def _on_identity(self, payload: bytes) -> bytes:
         # From now on, no request is authenticated against an older version.
         self.announced_identities = max(self.announced_identities, decode_announcement(payload))
-        if self.engine is None or not self.engine.started:
+        if self.engine is None:
             return b""  # the identities have not been loaded yet
         return await self.engine.identity.handle_announcement(payload)
 
@@ -185,10 +184,14 @@ class Worker(Node):
 
     async def _bring_up(self) -> None:
         await self._format_known.wait()
-        assert self._format is not None
-        self.engine = engine = WorkerEngine(self, build_topology(self.settings, self._format[0]))
-        self.guard.requests.took = self._note_took
-        await engine.start(partial(_jobs, self))
+        assert self._format is not None and self.bootstrap.cluster is not None
+        topology = build_topology(self.settings, self.bootstrap.cluster)
+        # This does not suspend, because the main process has sent the keys.
+        keks = await derive_node_keks(
+            self.settings, topology.cluster_id, self.cpu, self._format.keks
+        )
+        self.engine = engine = WorkerEngine(self, topology, keks)
+        engine.start(_jobs(self, engine))
         self._leave_out()
         self._serves.set()
         self._report()
@@ -215,7 +218,7 @@ class Worker(Node):
                     await certificates.renew()
 
     def _report(self) -> None:
-        engine = self.engine if self.engine is not None and self.engine.started else None
+        engine, cluster = self.engine, self.bootstrap.cluster
         running, begun = self.guard.requests.activity()
         lines, self._lines_at = recent.page(self._lines_at, _every, RECENT_LOG_LINES)
         requests, self._requests_at = self.trace.page(self._requests_at, _every, RECENT_REQUESTS)
@@ -226,9 +229,9 @@ class Worker(Node):
             running=running,
             begun=begun,
             took=tuple(self._took),
-            revision=NO_REVISION if self._format is None else self._format[0].revision,
-            view=NO_REVISION if self.engine is None else self.engine.cluster.view_number,
-            placement=NO_REVISION if self.engine is None else self.engine.cluster.oldest_revision(),
+            revision=NO_REVISION if cluster is None else cluster.revision,
+            view=NO_REVISION if engine is None else engine.cluster.view_number,
+            placement=NO_REVISION if engine is None else engine.cluster.oldest_revision(),
             share=self._metric_sender.take(),
             lines=lines,
             requests=requests[-kept:],
@@ -312,18 +315,15 @@ def _pass_on(done: asyncio.Future[bytes], found: asyncio.Future[Reply]) -> None:
 class WorkerEngine(Engine):
     """The engine of a worker, which leaves node-wide services to the main process."""
 
-    def __init__(self, worker: Worker, topology: Topology) -> None:
+    def __init__(self, worker: Worker, topology: Topology, keks: KeyEncryptionKeys) -> None:
         self._worker = worker
-        super().__init__(worker, topology)
+        super().__init__(worker, topology, keks)
 
     def _lock_server(self) -> LockServer:
         return ForwardedLockServer(self._worker, self.topology)
 
     def _start_services(self) -> None:
         """Does nothing: the main process runs the rollback check and the lock server."""
-
-    def _known_keks(self) -> tuple[bytes, ...]:
-        return self._worker.keks
 
     def _copies(self) -> DriveCopies:
         return _ReadOnlyIdentityCopies(self._worker.gate, self._worker.clock)
@@ -339,7 +339,7 @@ class _ReadOnlyIdentityCopies(DriveCopies):
         pass
 
 
-def _jobs(worker: Worker, engine: Engine, _conversion: PrincipalIdBackfill) -> Iterable[Job]:
+def _jobs(worker: Worker, engine: Engine) -> Iterable[Job]:
     async def evaluate_peers() -> None:
         engine.cluster.latencies.evaluate(worker.metrics.quorum)
 

@@ -20,7 +20,6 @@ from iam.patterns import ContextValue
 from iam.sigv4 import Authentication, PostPolicy, RequestParts
 from node.buckets.system_documents import Documents
 from node.config.feature_levels import MINIO_POLICIES
-from node.config.options import Secret
 from node.config.settings import Settings
 from node.guard.guard import Guard
 from node.identity.callers import (
@@ -304,7 +303,18 @@ class Identity:
 _EMPTY = Directory()
 
 
-async def create_identity(
+async def derive_node_keks(
+    settings: Settings, cluster_id: bytes, cpu: Cpu, known: tuple[bytes, ...] = ()
+) -> KeyEncryptionKeys:
+    """Derives the keys that `create_identity` needs. `known` come from another process of this node."""
+    secrets = settings.cluster_secret, settings.previous_cluster_secret
+    current, previous = (secret.value if secret else None for secret in secrets)
+    return await derive_keks(
+        current, previous, settings.root_password.value, cluster_id, cpu, known
+    )
+
+
+def create_identity(
     settings: Settings,
     cluster_id: bytes,
     nodes: int,
@@ -315,32 +325,17 @@ async def create_identity(
     guard: Guard,
     clock: Clock,
     rng: Rng,
-    cpu: Cpu,
     metrics: IdentityMetrics,
     publish: Callable[[str, int], None],
     highest_seen: Callable[[], int],
     below: Callable[[int], tuple[str, ...]],
-    known_keks: tuple[bytes, ...] = (),
+    keks: KeyEncryptionKeys,
 ) -> Identity:
     """Builds a node's identity service. The caller must `start` it.
 
     `publish(name, version)` adds a version to the heartbeats, and `highest_seen()` returns the highest in the
-    peers'. `below(level)` returns the nodes that lack a feature level. `known_keks` come from another process of
-    this node.
+    peers'. `below(level)` returns the nodes that lack a feature level.
     """
-
-    def value(secret: Secret | None) -> str | None:
-        return None if secret is None else secret.value
-
-    root_password = settings.root_password.value
-    keks = await derive_keks(
-        value(settings.cluster_secret),
-        value(settings.previous_cluster_secret),
-        root_password,
-        cluster_id,
-        cpu,
-        known_keks,
-    )
     replica = DirectoryReplica(
         nodes,
         documents,
@@ -357,5 +352,12 @@ async def create_identity(
     )
     uses = KeyUsageTracker(documents, clock)
     return Identity(
-        settings.root_user, root_password, settings.region, replica, keks, clock, rng, uses
+        settings.root_user,
+        settings.root_password.value,
+        settings.region,
+        replica,
+        keks,
+        clock,
+        rng,
+        uses,
     )

@@ -53,7 +53,7 @@ class ClusterView:
 
     def _engine(self) -> Engine:
         engine = self._node.engine
-        if engine is None or not engine.started:
+        if engine is None:
             raise Unavailable("the node is waiting for its cluster")
         return engine
 

@@ -23,7 +23,7 @@ def snapshot(node: Node) -> Snapshot:
     if differences:
         peer, why = next(iter(differences.items()))
         not_ready = f"configuration mismatch with {peer}: {'; '.join(why)}"
-    if engine is None or not engine.started:
+    if engine is None:
         faults = (
             () if node.certificate_monitor is None else node.certificate_monitor.faults.values()
         )

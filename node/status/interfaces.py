@@ -53,7 +53,6 @@ class CertificateMonitor(Protocol):
 class Engine(Protocol):
     """The components that exist after cluster bootstrap."""
 
-    started: bool
     topology: Topology
     identity: Identity
     cluster: Cluster

@@ -257,7 +257,7 @@ class StatusExchange:
         if isinstance(order, GetReadiness | Shutdown):
             return _encode(await safe_shutdown.handle(self._node, order, deadline=context.deadline))
         engine = self._node.engine
-        if engine is None or (isinstance(order, PauseRepair) and not engine.started):
+        if engine is None:
             raise Unavailable("the node is waiting for its cluster")
         if isinstance(order, PauseRepair):
             engine.pause.set_paused(order.paused)

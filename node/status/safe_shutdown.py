@@ -51,9 +51,8 @@ _standing = msgspec.msgpack.Decoder(NodeReadiness)
 async def handle(node: Node, request: GetReadiness | Shutdown, *, deadline: float) -> NodeReadiness:
     """Handles a request for this node, idempotently. Raises CodedError if the cluster needs the node."""
     if isinstance(request, Shutdown):
-        engine = node.engine
-        serves = engine is not None and engine.started  # otherwise it can stop safely
-        if engine is not None and serves and not (request.force or node.ending.asked):
+        engine = node.engine  # a node without one serves nothing, so it can stop safely
+        if engine is not None and not (request.force or node.ending.asked):
             await _shut_down_if_safe(node, engine, request, deadline)
         else:
             _shut_down(node, request)

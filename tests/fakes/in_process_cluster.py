@@ -23,11 +23,12 @@ from node.cluster.membership import PeerStatus
 from node.cluster.pools import LEVEL
 from node.cluster.topology import ErasureSet, Slot, Topology
 from node.config.feature_levels import NEWEST
-from node.config.options import RemoteTargetConfig
+from node.config.options import RemoteTargetConfig, Secret
 from node.drives.gate import DriveGate
 from node.errors import HoldfastError, TargetDown, TargetFailed
 from node.guard.guard import Guard
 from node.guard.policy import PEER_METHODS
+from node.identity.directory_encryption import KeyEncryptionKeys
 from node.limits import DRIVE_UNLINK_AFTER_S, MIB, OFFLINE_AFTER_S, QUIET_AFTER_S, SUSPECT_AFTER_S
 from node.model.objects import NewObject
 from node.objects.store import ObjectStore
@@ -368,6 +369,13 @@ class FakeDownload(_Pipe):
         super().close()
 
 
+_KEKS = KeyEncryptionKeys(own=(b"k" * 32,))  # deriving real keys takes 0.2 s each
+
+
+async def _allow_replication(*_: Any, **__: Any) -> bool:
+    return True
+
+
 class FakeNode:
     """Provides the `Host` that `Engine` is built on, for one run of a node. The disks outlive it."""
 
@@ -380,6 +388,8 @@ class FakeNode:
         self.cpu = InlineCpu()
         self.metrics = NullMetrics()
         self.settings = SimpleNamespace(
+            root_user="root",
+            root_password=Secret("password"),
             region="us-east-1",
             lifecycle_day_s=world.day_s,
             webhooks=world.webhooks,
@@ -413,7 +423,8 @@ class FakeNode:
         self.gate = DriveGate(
             list(zip(paths, self.drives, strict=True)), self.guard, self.clock, self.metrics
         )
-        self.engine = Engine(self, world.topology(name))  # type: ignore[arg-type]
+        self.engine = Engine(self, world.topology(name), _KEKS)  # type: ignore[arg-type]
+        self.engine.replicator.may_copy = _allow_replication  # this cluster has no IAM roles
         self.handlers = self.engine.handlers
         self.guard.requests.took = self.engine.throttle.client_impact.request_took
 

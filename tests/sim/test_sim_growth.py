@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-import node.app.engine
+import node.app.compose
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
@@ -16,22 +16,27 @@ pytestmark = pytest.mark.system
 def test_identity_majority_counts_nodes_added_during_startup(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    create = node.app.engine.create_identity
+    derive, build = node.app.compose.derive_node_keks, node.app.compose.build_topology
+    expanded: set[int] = set()
+
+    def build_grown(settings: Any, cluster: Any) -> Any:
+        """Adds two nodes to the revisions in `expanded`."""
+        topology = build(settings, cluster)
+        if cluster.revision in expanded:
+            vars(topology)["lock_servers"] = (*topology.nodes, "node5:9002", "node6:9002")
+        return topology
 
     async def scenario(world: SimulatedCluster) -> None:
-        async def created(*arguments: Any, **named: Any) -> Any:
-            engine: Any = next(
-                box.node.engine
-                for box in world.boxes.values()
-                if box.node is not None and box.node.clock is named["clock"]
-            )
-            identity = await create(*arguments, **named)
-            grown = replace(engine.topology)
-            vars(grown)["lock_servers"] = (*grown.nodes, "node5:9002", "node6:9002")
-            engine.adopt(grown, ())
-            return identity
+        async def derive_and_expand(settings: Any, *arguments: Any) -> Any:
+            keks = await derive(settings, *arguments)
+            box: Any = next(box for box in world.boxes.values() if box.name == settings.node)
+            cluster = box.node.bootstrap.cluster
+            box.node.bootstrap.cluster = replace(cluster, revision=cluster.revision + 1)
+            expanded.add(cluster.revision + 1)
+            return keks
 
-        monkeypatch.setattr(node.app.engine, "create_identity", created)
+        monkeypatch.setattr(node.app.compose, "derive_node_keks", derive_and_expand)
+        monkeypatch.setattr(node.app.compose, "build_topology", build_grown)
         world.network.start(world.proc)
         for number in world.boxes:
             world.power_on(number)

@@ -145,7 +145,7 @@ class SimMachine:
     def serving(self) -> bool:
         """Whether the process runs, is not frozen and has started its engine."""
         engine = None if self.node is None else self.node.engine
-        return self.proc is not None and self.proc.running and engine is not None and engine.started
+        return self.proc is not None and self.proc.running and engine is not None
 
 
 class SimulatedCluster:

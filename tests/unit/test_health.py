@@ -185,7 +185,6 @@ def test_peer_with_heartbeats_but_no_link_does_not_count_for_reads() -> None:
         peers=SimpleNamespace(linked=linked.__getitem__),
         handshake=SimpleNamespace(differences=dict),
         engine=SimpleNamespace(
-            started=True,
             cluster=SimpleNamespace(
                 nodes=names,
                 lock_servers=names,

@@ -36,7 +36,6 @@ class StartWorker(msgspec.Struct, array_like=True, frozen=True):
     incarnation: int
     arena_bytes: int
     listen_early: bool  # the node is still waiting for its cluster
-    keks: tuple[bytes, ...] = ()  # the identities' key encryption keys, which are slow to derive
 
 
 Written = tuple[tuple[int, bytes, bytes, bool], ...]  # set, key, epoch, whether it is an object
@@ -56,6 +55,7 @@ class FormatUpdate(msgspec.Struct, array_like=True, frozen=True):
 
     format: bytes
     left_out: tuple[int, ...]
+    keks: tuple[bytes, ...]  # the identities' key encryption keys, which are slow to derive
 
 
 class WorkerReport(msgspec.Struct, array_like=True, frozen=True):

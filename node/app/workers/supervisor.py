@@ -202,14 +202,12 @@ class Supervisor:
             loop.call_later(2 * LOCK_ATTEMPT_S, self._unlock, slot.number)
 
     def _start_message(self, slot: WorkerSlot) -> ipc.StartWorker:
-        engine = self._node.engine
         return ipc.StartWorker(
             number=slot.number,
             index=slot.index,
             incarnation=self._node.incarnation,
             arena_bytes=self._arena_bytes,
             listen_early=slot.is_early,
-            keks=engine.identity.keks if engine is not None and engine.started else (),
         )
 
     def _send_initial_state(self, line: MessageChannel) -> None:
@@ -248,7 +246,8 @@ class Supervisor:
     def on_format(self, cluster: Format, drives: Sequence[DriveProbe]) -> None:
         """Sends a new or changed cluster format to the workers."""
         left_out = tuple(each.drive for each in drives if each.is_wrong_drive)
-        self._format = ipc.encode(ipc.FormatUpdate(encode_format(cluster), left_out))
+        keks = self._engine().identity.keks
+        self._format = ipc.encode(ipc.FormatUpdate(encode_format(cluster), left_out, keks))
         for line in self._channels():
             line.notify(MessageType.FORMAT, self._format)
 
