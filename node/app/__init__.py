@@ -1,1 +1,1 @@
-"""The composition root: builds a node from its settings, and runs its processes and background jobs."""
+"""Builds a node from its settings, and runs its processes and background jobs."""

@@ -39,16 +39,13 @@ def build_console(node: ApiHost, s3: S3App) -> App:
     from node.console.app import create_console
     from node.status.cluster_view import ClusterView
 
+    logins, request = node.settings.openid_logins, node.machine.request
     return create_console(
         lambda: node.ready_engine().migration.store,
         lambda: node.ready_engine(explain=True).identity,
         s3.local_client,
-        LocalIamClient(
-            lambda: node.ready_engine().identity,
-            node.issuers,
-            node.clock,
-            node.settings.trusted_proxies,
-            _logins(node),
+        _iam_client(
+            node, CodeFlow(logins, node.issuers, request, node.guard, node.clock, node.rng)
         ),
         lambda: node.ready_engine().data_path.documents,
         ClusterView(node, node.facts),
@@ -62,9 +59,11 @@ def build_console(node: ApiHost, s3: S3App) -> App:
     )
 
 
-def _logins(node: ApiHost) -> CodeFlow:
-    logins, machine = node.settings.openid_logins, node.machine
-    return CodeFlow(logins, node.issuers, machine.request, node.guard, node.clock, node.rng)
+def _iam_client(node: ApiHost, logins: CodeFlow | None = None) -> LocalIamClient:
+    proxies = node.settings.trusted_proxies
+    return LocalIamClient(
+        lambda: node.ready_engine().identity, node.issuers, node.clock, proxies, logins
+    )
 
 
 def build_minio_admin(node: ApiHost) -> App:
@@ -76,12 +75,9 @@ def build_minio_admin(node: ApiHost) -> App:
     from node.status.cluster_view import ClusterView
 
     view, log = ClusterView(node, node.facts), get_logger("holdfast.madmin")
-    proxies = node.settings.trusted_proxies
     services = Services(
         get_store=lambda: node.ready_engine().migration.store,
-        authorizer=LocalIamClient(
-            lambda: node.ready_engine().identity, node.issuers, node.clock, proxies
-        ),
+        authorizer=_iam_client(node),
         view=view,
         restarts=RollingRestart(view, node.clock, log),
         clock=node.clock,

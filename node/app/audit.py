@@ -58,9 +58,7 @@ def build_audit_log(
 
 
 class AuditSink(Protocol):
-    """Receives audit lines: AuditLog, or a worker's forwarder. If `refuses` is set, requests fail while it is
-    `full`.
-    """
+    """A destination for audit records. If `refuses` is set, requests fail while it is `full`."""
 
     refuses: bool
 
@@ -75,7 +73,7 @@ class AuditSink(Protocol):
 
 
 class AuditMiddleware:
-    """Wraps an ASGI application and records its requests."""
+    """Wraps an ASGI application and writes an audit record for each of its requests."""
 
     def __init__(self, app: App, log: AuditSink, clock: Clock, settings: Settings) -> None:
         self._app = app

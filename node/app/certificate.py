@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import contextlib
 
-from node.app.machine import ClosableCpuPool, PeerServer
+from node.app.host import Host
+from node.app.machine import PeerServer
 from node.errors import ConfigError
 from node.limits import CERTIFICATE_CHECK_INTERVAL_S
-from node.observe.log import Log
-from node.observe.metrics import Metrics
-from node.rpc.client import PeerClient
-from node.runtime.interfaces import Clock
+from node.observe.log import get_logger
 from node.runtime.tls import Certificates
 from node.runtime.tls_diagnosis import local_certificate_problem, peer_certificate_problem
 
@@ -18,40 +16,25 @@ CHECK_INTERVAL_S = 5.0
 
 
 class CertificateMonitor:
-    """Watches certificates. `faults` describes the problem for each affected node, including this one."""
+    """Reloads the TLS certificate and diagnoses TLS failures. `faults` has the problem of each affected node."""
 
-    def __init__(
-        self,
-        certificates: Certificates,
-        me: str,
-        server: PeerServer,
-        peers: PeerClient,
-        *,
-        cpu: ClosableCpuPool,
-        clock: Clock,
-        metrics: Metrics,
-        log: Log,
-    ) -> None:
+    def __init__(self, node: Host, certificates: Certificates, server: PeerServer) -> None:
         self.faults: dict[str, str] = {}
+        self._node = node
         self._certificates = certificates
-        self._me = me
         self._server = server
-        self._peers = peers
-        self._cpu = cpu
-        self._clock = clock
-        self._metrics = metrics
-        self._log = log
+        self._log = get_logger("holdfast.tls")
 
     async def run(self) -> None:
         renew_at = 0.0
         while True:
-            if (now := self._clock.monotonic()) >= renew_at:
+            if (now := self._node.clock.monotonic()) >= renew_at:
                 renew_at = now + CERTIFICATE_CHECK_INTERVAL_S
                 await self._renew()
-            if self._certificates.for_peers and self._peers.peers:
+            if self._certificates.for_peers and self._node.peers.peers:
                 with contextlib.suppress(OSError):  # a TLS failure without a known cause
                     await self._diagnose()
-            await self._clock.sleep(CHECK_INTERVAL_S)
+            await self._node.clock.sleep(CHECK_INTERVAL_S)
 
     async def _renew(self) -> None:
         """Loads the certificate if its file has changed, and publishes its expiry as a metric."""
@@ -65,18 +48,16 @@ class CertificateMonitor:
             self._log.warning(
                 "renewed certificate not yet active on the peer port", reason=str(error)
             )
-        self._metrics.process.certificate(self._certificates.material.expires_s)
+        self._node.metrics.process.certificate(self._certificates.material.expires_s)
 
     async def _diagnose(self) -> None:
         """Checks this node's certificate, then the TLS connection to each unreachable peer."""
-        mine, found = self._certificates, {}
-        host = self._me.rpartition(":")[0].strip("[]")
-        if own := await self._cpu.run(local_certificate_problem, mine, host):
-            found[self._me] = (
-                f"peers reject the certificate of {self._me} (HOLDFAST_TLS_CERTIFICATE): {own}"
-            )
+        me, mine, found = self._node.settings.node, self._certificates, {}
+        host = me.rpartition(":")[0].strip("[]")
+        if own := await self._node.cpu.run(local_certificate_problem, mine, host):
+            found[me] = f"peers reject the certificate of {me} (HOLDFAST_TLS_CERTIFICATE): {own}"
         else:
-            for peer, trouble in self._peers.link_failures().items():
+            for peer, trouble in self._node.peers.link_failures().items():
                 if trouble.reason == "unreachable" and (
                     why := await peer_certificate_problem(mine, peer)
                 ):

@@ -210,20 +210,11 @@ class Node:
         self.audit = self._audit_log()
         on_beat = self.membership.receive if self.supervisor is None else self._on_heartbeat
         self.peer_server = machine.peer_server(self.inbound.accept, on_beat)
-        self.certificate_monitor = (
-            None
-            if machine.certificates is None
-            else CertificateMonitor(
-                machine.certificates,
-                settings.node,
-                self.peer_server,
-                self.peers,
-                cpu=self.cpu,
-                clock=self.clock,
-                metrics=self.metrics,
-                log=get_logger("holdfast.tls"),
+        self.certificate_monitor: CertificateMonitor | None = None
+        if machine.certificates is not None:
+            self.certificate_monitor = CertificateMonitor(
+                self, machine.certificates, self.peer_server
             )
-        )
         self.servers: list[WebServer] = []
 
     # ---- startup and shutdown -------------------------------------------------------------------
@@ -268,7 +259,6 @@ class Node:
         return build_audit_log(self.settings, self.machine.post, self.clock, self.metrics)
 
     def audited(self, app: App) -> App:
-        """Wraps the application in the audit middleware if an audit log is configured."""
         if self.audit is None:
             return app
         return AuditMiddleware(app, self.audit, self.clock, self.settings)
@@ -346,7 +336,6 @@ class Node:
             self._failed.set_exception(error)
 
     async def until_failed(self) -> None:
-        """Waits for a fatal error and raises it."""
         await self._failed
 
     # ---- state that includes the workers --------------------------------------------------------
@@ -361,7 +350,6 @@ class Node:
         return self.machine.memory() + workers
 
     def activity(self) -> tuple[int, int]:
-        """Returns the numbers of client requests in flight and since startup."""
         running, begun = self.guard.requests.activity()
         if self.supervisor is not None:
             elsewhere = self.supervisor.activity()
@@ -369,12 +357,9 @@ class Node:
         return running, begun
 
     def worker_revisions(self) -> tuple[int, int]:
-        """Returns the oldest view and placement revision that a worker still uses."""
-        return (
-            (NO_REVISION, NO_REVISION)
-            if self.supervisor is None
-            else self.supervisor.oldest_revisions()[1:]
-        )
+        if self.supervisor is None:
+            return NO_REVISION, NO_REVISION
+        return self.supervisor.oldest_revisions()[1:]
 
     def _on_heartbeat(self, beat: bytes) -> bytes:
         answer = self.membership.receive(beat)

@@ -69,7 +69,7 @@ _RESPONSE_MARGIN_S = 0.1  # time for the response to reach the peer
 
 
 class Engine:
-    """Holds, starts and stops the components that node.app.builders creates."""
+    """Holds, starts and stops a node's locks, object store, identity service and background jobs."""
 
     vault_keys: VaultKeys | None
     vault_token: TokenRenewer | None

@@ -1,4 +1,4 @@
-"""Declares the parts of a node that exist before cluster bootstrap, which node.app.engine depends on."""
+"""Declares the node components (drives, peer connections, clock) that the object store and jobs are built on."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from node.status.reports import StatusExchange
 
 
 class Host(interfaces.Node, Protocol):
-    """Implemented by node.app.compose.Node."""
+    """The components that a node has before cluster bootstrap. The `Node` class implements it."""
 
     machine: Machine
     rng: Rng

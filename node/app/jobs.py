@@ -1,4 +1,4 @@
-"""The table of a node's background jobs and their intervals. Their timeouts are in node.guard.policy.JOBS."""
+"""Lists a node's background jobs and their intervals. Their timeouts are in node.guard.policy.JOBS."""
 
 from __future__ import annotations
 

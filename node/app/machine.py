@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from node.config.tls import TlsFiles
 from node.drives.gate import DriveService
@@ -15,7 +15,7 @@ from node.runtime.arena import Arena
 from node.runtime.drive_client import DriveProcess, DriveSettings
 from node.runtime.grpc_wire import GrpcHeartbeatSender, GrpcServer, GrpcWire
 from node.runtime.http_client import HttpClient, HttpResponse, fetch, post
-from node.runtime.interfaces import Clock, HeartbeatSender, Rng, Wire, WireStream
+from node.runtime.interfaces import Clock, Cpu, HeartbeatSender, Rng, Wire, WireStream
 from node.runtime.memory_usage import used_bytes
 from node.runtime.mounts import may_adopt_drive
 from node.runtime.smart import predicts_failure
@@ -23,13 +23,9 @@ from node.runtime.system_resources import CpuThreadPool, SystemClock, SystemRng
 from node.runtime.tls import Certificates
 from node.s3.errors import bad_request_response
 
-T = TypeVar("T")
 
-
-class ClosableCpuPool(Protocol):
+class ClosableCpuPool(Cpu, Protocol):
     """A thread pool for CPU-bound work that can be closed."""
-
-    async def run(self, work: Callable[..., T], *arguments: object) -> T: ...
 
     def close(self) -> None: ...
 

@@ -1,4 +1,4 @@
-"""Periodically compares this node's topology with its peers' and publishes its revision and capacity."""
+"""Periodically compares the cluster topology with peers, and publishes this node's topology revision and capacity."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs a node's main process: handles signals, restarts the node with a new incarnation number, and exits."""
+"""Runs a node's main process: starts the node, handles signals, and exits or restarts."""
 
 from __future__ import annotations
 
@@ -33,12 +33,6 @@ async def run(
     log = get_logger("holdfast.node")
     for warning in settings.warnings:
         log.warning(warning)
-
-    def give_up() -> None:
-        log.warning("shutdown timed out; exiting")
-        exit_process(0, restart=ending.restart)
-
-    ending.late = give_up
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, ending.ask)
     above = 0
@@ -56,6 +50,11 @@ async def run(
             log.error("node cannot run", reason=str(error))
             # A port may become free, so a service manager should retry. A bad configuration needs an operator.
             return 1 if isinstance(error, CannotListen) else 2
+
+
+def _exit_after_timeout(restart: bool) -> None:
+    get_logger("holdfast.node").warning("shutdown timed out; exiting")
+    exit_process(0, restart=restart)
 
 
 def _environment(fork_server: ForkServer, services: Sequence[DriveService]) -> WorkerEnvironment:
@@ -93,7 +92,7 @@ def serve(settings: Settings, fork_server: ForkServer | None = None) -> None:
     tune_malloc()
 
     async def to_the_end() -> None:
-        status, ending = 1, ShutdownRequest()
+        status, ending = 1, ShutdownRequest(_exit_after_timeout)
         try:
             status = await run(settings, ending, fork_server)
         except Exception:  # the process must exit so that a service manager can restart it

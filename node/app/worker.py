@@ -178,7 +178,6 @@ class Worker(Node):
         self._spawn(self._tick_loop())
 
     async def wait_for_main_exit(self) -> None:
-        """Waits until the main process has exited."""
         assert self._main is not None
         await asyncio.shield(self._main.lost)
 

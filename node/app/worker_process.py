@@ -17,7 +17,6 @@ from node.app.machine import Machine, system_machine
 from node.app.worker import Worker
 from node.app.workers import messages
 from node.app.workers.channel import SocketChannel
-from node.app.workers.heartbeats import NullHeartbeatSender
 from node.config.settings import Settings
 from node.errors import HoldfastError
 from node.http.server import HttpServer
@@ -28,19 +27,6 @@ from node.runtime.drive_client import WorkerDriveClient
 from node.runtime.shutdown import exit_process
 from node.runtime.system_resources import freeze_gc, tune_malloc
 from node.s3.errors import bad_request_response
-
-
-class NullPeerServer:
-    """Implements `PeerServer` without listening, because peers connect to the main process."""
-
-    async def start(self, _host: str, port: int) -> int:
-        return port
-
-    async def renew(self) -> None:
-        pass
-
-    async def stop(self, grace_s: float = 0.0) -> None:
-        pass
 
 
 def serve(settings: Settings, message: bytes, descriptors: list[int]) -> None:
@@ -96,14 +82,12 @@ def _machine(
     listener: socket.socket,
     arena: int,
 ) -> Machine:
-    """Returns a machine that uses the inherited sockets and memory, and has no heartbeats or peer port."""
+    """Uses the inherited sockets and memory. A worker never starts the heartbeat sender or the peer server."""
     system = system_machine(settings.tls)
     for_clients = None if system.certificates is None else system.certificates.context
     return replace(
         system,
-        heartbeats=NullHeartbeatSender(),
         drive=lambda path, _arena, _settings: drives[settings.local_paths.index(path)],
-        peer_server=lambda _accept, _beat: NullPeerServer(),
         web_server=lambda app, host, port: HttpServer(
             app, host, port, refusal=bad_request_response, tls=for_clients, listener=listener
         ),

@@ -59,7 +59,7 @@ OnChange = Callable[[Format, tuple[DriveProbe, ...]], None]
 
 
 class Bootstrap:
-    """This node's side of cluster bootstrap. Call `run` first, then `review` periodically and `learn` on updates."""
+    """Formats or joins the cluster, and then keeps format.json current on this node's drives."""
 
     def __init__(
         self,
@@ -71,17 +71,16 @@ class Bootstrap:
         may_be_taken: Callable[[str], Awaitable[bool]],
         log: Log,
     ) -> None:
-        """`may_adopt_drive(path)` returns whether an empty drive needs no acceptance (node.runtime.mounts)."""
+        """`may_be_taken(path)` returns whether an empty drive needs no acceptance (node.runtime.mounts)."""
         self._settings = settings
         self._formats = FormatFiles(access, clock)
         self._clock = clock
         self._rng = rng
         self._may_be_taken = may_be_taken
         self._log = log
-        self._mine = [place for place in configured_drives(settings) if place.node == settings.node]
-        self._others = [
-            place for place in configured_drives(settings) if place.node != settings.node
-        ]
+        drives = configured_drives(settings)
+        self._mine = [drive for drive in drives if drive.node == settings.node]
+        self._others = [drive for drive in drives if drive.node != settings.node]
         self._accepted: set[int] = set()
         self._reported: tuple[set[str], float] = (set(), 0.0)
         self._listeners: list[OnChange] = []
@@ -97,7 +96,6 @@ class Bootstrap:
 
     @property
     def drive_count(self) -> int:
-        """The number of drives that this node lists."""
         return len(self._mine)
 
     def is_empty(self, drive: int) -> bool:
@@ -125,8 +123,7 @@ class Bootstrap:
                 return
 
     async def _find(self) -> Format | None:
-        view = classify_drives(self._settings, self._mine, await self._formats.read(self._mine))
-        self.local = view.findings
+        view = await self._probe_local(None)
         self.half_formed = view.cluster
         if view.formed:
             return self._if_mine(view.cluster)
@@ -151,13 +148,15 @@ class Bootstrap:
             return None
         return await self._form(view, others)
 
+    async def _probe_local(self, cluster: Format | None) -> ProbeSummary:
+        formats = await self._formats.read(self._mine)
+        view = classify_drives(self._settings, self._mine, formats, cluster)
+        self.local = view.findings
+        return view
+
     async def _joined(self, cluster: Format | None) -> Format | None:
         """Probes the local drives again: the cluster is formed, so they may have been written since the last probe."""
-        view = classify_drives(
-            self._settings, self._mine, await self._formats.read(self._mine), cluster
-        )
-        self.local = view.findings
-        return view.cluster
+        return (await self._probe_local(cluster)).cluster
 
     def _is_mine(self, cluster: Format) -> bool:
         return cluster.has(self._settings.node, 0)
@@ -203,10 +202,7 @@ class Bootstrap:
             return None
         # A node that missed the second round marks its own drives formed when it sees a formed one.
         self._log.info("cluster bootstrap finished", cluster_id=plan.cluster_id, drives=len(every))
-        view = classify_drives(
-            self._settings, self._mine, await self._formats.read(self._mine), plan
-        )
-        self.local = view.findings
+        await self._probe_local(plan)
         return plan.merged(plan.for_drive(plan.node, plan.drive, PoolState.FORMED))
 
     def _new_plan(self) -> Format:
@@ -230,10 +226,7 @@ class Bootstrap:
         """Probes the local drives again, enrolls eligible empty ones and stores cluster changes."""
         async with self._lock:
             assert self.cluster is not None, "review comes after run"
-            view = classify_drives(
-                self._settings, self._mine, await self._formats.read(self._mine), self.cluster
-            )
-            self.local = view.findings
+            view = await self._probe_local(self.cluster)
             assert view.cluster is not None
             await self._reconcile_drives(view.cluster)
         if self.waiting_for:
@@ -402,9 +395,8 @@ class Bootstrap:
 
     def _adopt(self, cluster: Format) -> None:
         if self.cluster is not None:
-            cluster = cluster.merged(
-                self.cluster
-            )  # peers may have sent updates while the drives were written
+            # Peers may have sent updates while the drives were written.
+            cluster = cluster.merged(self.cluster)
         self.cluster = cluster
         seen = (cluster.matrix, tuple((f.kind, f.reason) for f in self.local))
         if seen != self._notified:

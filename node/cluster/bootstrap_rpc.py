@@ -51,7 +51,7 @@ _hello = msgspec.msgpack.Decoder(HandshakeMessage)
 
 
 class ClusterDriveAccess:
-    """Implements `DriveAccess` over the drive gate and the peer connections."""
+    """Reads and writes format.json on a local drive, or on a peer's drive by RPC."""
 
     def __init__(self, me: str, gate: DriveGate, peers: PeerClient) -> None:
         self._me = me
@@ -88,7 +88,7 @@ class ClusterDriveAccess:
 
 
 class Handshake:
-    """Compares this node's cluster identity with each peer's, and handles FORMING calls."""
+    """Checks that each peer belongs to the same cluster, and serves the peers' bootstrap requests."""
 
     def __init__(
         self,

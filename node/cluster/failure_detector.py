@@ -7,8 +7,7 @@ distinguished from an unresponsive peer:
 
 - This node's event loop stalled. `discount_stall` moves the time of the last activity forward.
 - The peer's event loop stalled while its heartbeat thread runs. Its heartbeats carry the lag, which makes it
-  SUSPECT
-  beyond `suspect_s` and DEAD beyond `max_lag_s`.
+  SUSPECT beyond `suspect_s` and DEAD beyond `max_lag_s`.
 - The peer receives nothing from this node (a one-way partition). Its heartbeats carry the duration, which counts as
   unresponsiveness unless this node was not sending for that long.
 
@@ -35,6 +34,8 @@ class PeerStatus(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DetectorRules:
+    """The heartbeat interval, and the timeouts after which a peer is suspect or offline."""
+
     interval_s: float = limits.HEARTBEAT_INTERVAL_S
     suspect_s: float = limits.SUSPECT_AFTER_S
     suspect_cap_s: float = limits.SUSPECT_AFTER_S + 0.4
@@ -100,9 +101,7 @@ class FailureDetector:
 
     def suspicion(self, now: float) -> float:
         """Returns a value from 0 (just seen) to 1 (offline)."""
-        if self.status is PeerStatus.UNKNOWN:
-            return 1.0
-        if self.status is PeerStatus.DEAD:
+        if self.status in (PeerStatus.UNKNOWN, PeerStatus.DEAD):
             return 1.0
         silence = (now - self.life_at) / self._dead_after_s()
         return min(1.0, max(silence, self.lag_s / self._rules.max_lag_s))

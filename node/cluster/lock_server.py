@@ -33,7 +33,7 @@ LOCKS_MET = "locks_met"
 
 
 class LockServer:
-    """This node's lock server."""
+    """Runs this node's share of the distributed lock service, including its recovery after a restart."""
 
     def __init__(
         self,

@@ -104,6 +104,8 @@ def _unlisted(name: str) -> PeerState:
 
 
 class Membership:
+    """Tracks each peer's status, and the values that the nodes publish in their heartbeats."""
+
     def __init__(
         self,
         *,
@@ -159,7 +161,6 @@ class Membership:
         self.tick()
 
     def tick(self) -> None:
-        """Evaluates every peer's detector."""
         now = self._clock.monotonic()
         late_s = now - self._tick_at - TICK_S
         self._tick_at = now
@@ -216,7 +217,6 @@ class Membership:
         return known is None or self._clock.monotonic() - known.detector.life_at >= QUIET_AFTER_S
 
     def quiet(self) -> list[str]:
-        """Returns all quiet peers."""
         now = self._clock.monotonic()
         return [p.name for p in self._peers.values() if now - p.detector.life_at >= QUIET_AFTER_S]
 
@@ -325,11 +325,9 @@ class Membership:
             known.last_seen_at = known.detector.life_at = self._clock.monotonic()
 
     def _open(self, data: bytes, sender: str | None) -> pb.Beat:
-        sealed = pb.Sealed()
-        beat = pb.Beat()
         try:
-            sealed.ParseFromString(data)
-            beat.ParseFromString(sealed.body)
+            sealed = pb.Sealed.FromString(data)
+            beat = pb.Beat.FromString(sealed.body)
         except DecodeError:
             raise self._refuse(PeerRefused(BAD_MESSAGE, "malformed heartbeat")) from None
         if not self._me.keys.verify_heartbeat(sealed.body, sealed.macs):

@@ -1,11 +1,11 @@
 """Changes the cluster's topology: adds, drains and removes pools, and replaces nodes.
 
 Each command takes a cluster-wide lock, checks every node, and stores the next revision of the cluster format
-(node.drives.format) on this node. Heartbeats announce the revision, and outdated nodes fetch it (node.app.compose).
+(node.drives.format) on this node. Heartbeats announce the revision, and outdated nodes fetch it (node.app.peer_sync).
 
 A pool joins in two steps. The first lists its nodes, so that they start. The second gives it its share of the keys,
 and is taken by the first node that sees all of them serving (`run_once`; every node would produce the same
-revision). node.object_jobs.rebalance then relocates objects and ends the change (Bootstrap.end_of_move).
+revision). node.object_jobs.rebalance then relocates objects and ends the change (Bootstrap.finish_relocation).
 
 The new drives are written first, in state `forming`. If power fails before the revision that lists them is stored,
 the cluster is unchanged, and `pool add` continues with the ids already written.
@@ -53,7 +53,7 @@ FREE = "free_gib"  # likewise
 
 
 class PoolManager:
-    """Executes pool and node commands, and their follow-up steps (`run_once`)."""
+    """Adds, drains and removes pools, and replaces nodes. `run_once` completes the addition of a pool."""
 
     def __init__(
         self,
@@ -64,15 +64,13 @@ class PoolManager:
         members: Membership,
         shake_hands: Callable[[str, float], Awaitable[tuple[str, ...]]],
         alone: Callable[[float], AbstractAsyncContextManager[Callable[[], None]]],
-        own: Callable[[str], int],
         clock: Clock,
         rng: Rng,
         log: Log,
     ) -> None:
         """`shake_hands(node, deadline)` exchanges formats with a node and returns the differences.
 
-        `alone(deadline)` takes the lock for these commands and yields a check that it is still held. `own(name)`
-        returns a value from this node's heartbeats.
+        `alone(deadline)` takes the lock for these commands and yields a check that it is still held.
         """
         self._settings = settings
         self._forming = forming
@@ -80,7 +78,6 @@ class PoolManager:
         self._members = members
         self._shake_hands = shake_hands
         self._alone = alone
-        self._own = own
         self._clock = clock
         self._rng = rng
         self._log = log
@@ -215,7 +212,7 @@ class PoolManager:
 
     def below(self, wanted: int, members: Collection[str] = ()) -> tuple[str, ...]:
         """Returns the nodes below a feature level, among `members` and all listed nodes that were ever seen."""
-        me = (self._settings.node, self._own(LEVEL))
+        me = (self._settings.node, self._members.published(LEVEL))
         peers = [
             (state.name, state.versions.get(LEVEL, OLDEST))
             for state in self._members.states()
@@ -249,7 +246,11 @@ class PoolManager:
             )
 
     def _require_lists(self, nodes: Iterable[str]) -> None:
-        other = [node for node in nodes if self._published(node, LISTED) != self._own(LISTED)]
+        other = [
+            node
+            for node in nodes
+            if self._published(node, LISTED) != self._members.published(LISTED)
+        ]
         if other:
             raise ClientError(
                 f"HOLDFAST_VOLUMES differs from this node's on {', '.join(other)}: give every "
@@ -258,7 +259,7 @@ class PoolManager:
 
     def _published(self, node: str, name: str, default: int = 0) -> int:
         if node == self._settings.node:
-            return self._own(name)
+            return self._members.published(name)
         state = self._members.state(node)
         return default if state.status is PeerStatus.DEAD else state.versions.get(name, default)
 

@@ -39,7 +39,7 @@ Marks = watermarks.Watermarks
 
 
 class WatermarkExchange(msgspec.Struct, array_like=True, frozen=True, tag=4):
-    """A FORMING request or response with the sender's watermarks. `ready`: they include those on its drives."""
+    """Carries each drive's last write number between nodes. `ready`: the sender has read those on its drives."""
 
     watermarks: tuple[Watermark, ...]
     ready: bool
@@ -50,7 +50,7 @@ _decoder = msgspec.msgpack.Decoder(WatermarkExchange)
 
 
 class RollbackCheck:
-    """This node's side of the rollback check. Call `adopt` once the cluster is known, then `run_once` when due."""
+    """Keeps local drives out of service at startup until peers confirm that they lost no acknowledged writes."""
 
     def __init__(
         self, me: str, gate: DriveGate, peers: PeerClient, members: Membership, clock: Clock
@@ -76,7 +76,6 @@ class RollbackCheck:
         self._known.forget([drive for drive in self._known.drives if not topology.slot_of(drive)])
 
     def of_drive(self, drive: bytes) -> tuple[Watermark, ...]:
-        """Returns the known watermarks of one drive."""
         return tuple(mark for mark in self._known if mark.drive == drive)
 
     def is_due(self) -> bool:

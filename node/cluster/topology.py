@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from hashlib import blake2b
-from itertools import groupby
 
 import msgspec
 
@@ -61,7 +60,6 @@ class Topology:
     nodes: tuple[str, ...]
     me: str
     sets: tuple[ErasureSet, ...]
-    drives_per_node_in_set: int
     parity: int
     durability: str
     weights: tuple[int, ...] = (1,)
@@ -107,13 +105,7 @@ class Topology:
         return tuple(node for node in self.nodes if node not in passive) or self.nodes
 
     def is_at_other_site(self, node: str) -> bool:
-        """Returns whether a node is at a different site than this one."""
         return self.sites.get(node) != self.sites.get(self.me)
-
-    @property
-    def others(self) -> tuple[str, ...]:
-        """All nodes but this one."""
-        return tuple(node for node in self.nodes if node != self.me)
 
     @cached_property
     def local_slots(self) -> tuple[tuple[ErasureSet, int], ...]:
@@ -138,13 +130,11 @@ def build_topology(settings: Settings, cluster: Format) -> Topology:
         if not pool.removed:
             sets += _sets_of(pool, number, first_index, listed)
         first_index += len(pool.sets)
-    first_node = next(groupby(sets[0].slots, key=lambda slot: slot.node))[1]
     return Topology(
         cluster_id=bytes.fromhex(cluster.cluster_id),
         nodes=cluster.nodes,
         me=settings.node,
         sets=tuple(sets),
-        drives_per_node_in_set=len(list(first_node)),
         parity=sets[0].geometry.m,
         durability=cluster.durability,
         weights=cluster.weights,

@@ -15,14 +15,13 @@ MAX_DRIVE_RESERVE_FRACTION = 0.05  # caps DRIVE_RESERVE_BYTES on small drives
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriveReserve:
-    """Reserves `size_bytes`, capped at `max_fraction` of the drive, but at least `fraction` of it."""
+    """The free space to keep: `size_bytes`, capped at `max_fraction` of the drive, but at least `fraction` of it."""
 
     fraction: float = DRIVE_RESERVE_FRACTION
     size_bytes: int = DRIVE_RESERVE_BYTES
     max_fraction: float = MAX_DRIVE_RESERVE_FRACTION
 
     def of(self, total_bytes: int) -> int:
-        """Returns the reserved bytes for a drive of this size."""
         return int(
             max(total_bytes * self.fraction, min(self.size_bytes, total_bytes * self.max_fraction))
         )

@@ -6,7 +6,6 @@ All problems are reported together, each with its remedy. A node does not start 
 from __future__ import annotations
 
 import difflib
-from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from itertools import groupby
@@ -104,19 +103,9 @@ class Settings:
         return tuple(volume.path for volume in self.volumes if volume.node == self.node)
 
     @property
-    def drives_per_node(self) -> tuple[int, ...]:
-        counts = Counter(volume.node for volume in self.volumes)
-        return tuple(counts[node] for node in self.node_names)
-
-    @property
     def pools(self) -> tuple[ConfiguredPool, ...]:
         """The configured pools, in order. The drive format records which of them the cluster has adopted."""
         return group_into_pools(self.volumes)
-
-    @property
-    def alone(self) -> bool:
-        """Whether this is a single-node cluster."""
-        return len(self.node_names) == 1
 
 
 def load(
@@ -150,13 +139,16 @@ def build(resolved: ResolvedSettings) -> Settings:
     problems = list(resolved.problems)
     parsed = parse_values(resolved, problems)
     for name, advice in _REQUIRED.items():
-        if resolved.values[name].text is None and not _reported(name, problems):
-            problems.append(f"{BY_NAME[name].variable} is not set: {advice}")
+        variable = BY_NAME[name].variable
+        if resolved.values[name].text is None and not any(p.startswith(variable) for p in problems):
+            problems.append(f"{variable} is not set: {advice}")
     volumes = cast(tuple[Volume, ...] | None, parsed["volumes"])
     node = None
     if volumes is not None:
         node = _choose_node(volumes, parsed["node"], problems)
-        _check_geometry(volumes, parsed["parity"], problems)
+        for pool, members in groupby(volumes, key=lambda volume: volume.pool):
+            # The configured parity applies to the first pool.
+            check_pool(tuple(members), None if pool else parsed["parity"], problems)
     _default_peer_listen(volumes, node, resolved, parsed)
     _check_listens(parsed, problems)
     _check_domains(parsed["domain"], parsed["website_domain"], problems)
@@ -244,10 +236,6 @@ def _secret_with_bom(resolved: ResolvedSettings) -> Secret | None:
     return Secret(with_bom) if with_bom else None
 
 
-def _reported(name: str, problems: list[str]) -> bool:
-    return any(problem.startswith(BY_NAME[name].variable) for problem in problems)
-
-
 def _choose_node(volumes: tuple[Volume, ...], node: str | None, problems: list[str]) -> str | None:
     names = node_names(volumes)
     if node in names:
@@ -280,12 +268,6 @@ def group_into_pools(volumes: tuple[Volume, ...]) -> tuple[ConfiguredPool, ...]:
             )
         )
     return tuple(pools)
-
-
-def _check_geometry(volumes: tuple[Volume, ...], parity: int | None, problems: list[str]) -> None:
-    """Checks that each pool can be divided into erasure sets. `parity` applies to the first pool."""
-    for pool, members in groupby(volumes, key=lambda volume: volume.pool):
-        check_pool(tuple(members), None if pool else parity, problems)
 
 
 def check_pool(volumes: tuple[Volume, ...], parity: int | None, problems: list[str]) -> None:

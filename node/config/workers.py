@@ -37,18 +37,16 @@ def default_workers(memory_bytes: int) -> int:
 
     Each worker gets enough memory for as many concurrent transfers as a single-process node.
     """
-    there = resources.cores()
-    return (
-        1
-        if there <= 2
-        else max(1, min(there, MAX_WORKERS, memory_bytes // DEFAULT_WORKER_MEMORY_BYTES))
-    )
+    cores = resources.cores()
+    if cores <= 2:
+        return 1
+    return max(1, min(cores, MAX_WORKERS, memory_bytes // DEFAULT_WORKER_MEMORY_BYTES))
 
 
 def default_memory_limit(workers: int | None) -> int:
     """Returns enough memory for the requested workers, or for one per core, within `_MEMORY_SHARE`."""
-    there = int(resources.memory_bytes() * _MEMORY_SHARE)
+    share = int(resources.memory_bytes() * _MEMORY_SHARE)
     count = (
-        min(workers, there // DEFAULT_WORKER_MEMORY_BYTES) if workers else default_workers(there)
+        min(workers, share // DEFAULT_WORKER_MEMORY_BYTES) if workers else default_workers(share)
     )
     return max(1, count) * DEFAULT_WORKER_MEMORY_BYTES

@@ -66,15 +66,6 @@ UploadHandler = Callable[[PeerContext, bytes, AsyncIterator[bytes]], Awaitable[b
 DownloadHandler = Callable[[PeerContext, bytes], AsyncIterator[bytes | memoryview]]
 
 
-def answer_hello(_context: PeerContext, _payload: bytes) -> bytes:
-    """Responds to HELLO, which probes whether a lane works."""
-    return b""
-
-
-def _ignore(_request_id: str) -> None:
-    pass
-
-
 class PeerServer:
     """Serves incoming peer streams. Pass `accept` to the transport's listener."""
 
@@ -89,23 +80,21 @@ class PeerServer:
         roster: auth.IncarnationTable,
         clock: Clock,
         rng: Rng,
-        set_request_id: Callable[[str], object] = _ignore,
-        on_life: Callable[[str], None] = _ignore,
-        on_refused: Callable[[str, PeerRefused], None] | None = None,
+        set_request_id: Callable[[str], object] = lambda _request_id: None,
+        on_life: Callable[[str], None] = lambda _peer: None,
     ) -> None:
-        """`on_life(peer)` is called for every batch, and `on_refused(peer, error)` for every rejected caller."""
+        """`on_life(peer)` is called for every batch of calls."""
         self.me = me
         self.clock = clock
         self.rng = rng
         self.roster = roster
-        self.handlers: dict[Method, Handler] = {Method.HELLO: answer_hello, **handlers}
+        self.handlers: dict[Method, Handler] = {Method.HELLO: lambda *_: b"", **handlers}
         self.set_request_id = set_request_id
         self.on_peer_activity = on_life
         self.refused: dict[str, int] = {}  # rejected callers, by reason
         self._peers = frozenset(peers)
         self._upload = upload
         self._download = download
-        self._on_refused = on_refused
         self._sessions: dict[bytes, _Session] = {}
 
     async def accept(self, kind: str, stream: WireStream) -> None:
@@ -120,7 +109,7 @@ class PeerServer:
             else:
                 raise PeerRefused(BAD_MESSAGE, f"unknown stream kind: {kind}")
         except DecodeError as error:
-            raise self.refuse("", PeerRefused(BAD_MESSAGE, "malformed peer message")) from error
+            raise self.refuse(PeerRefused(BAD_MESSAGE, "malformed peer message")) from error
 
     def drop(self, peer: str) -> None:
         """Closes the links and stalled transfers of a peer that was declared offline."""
@@ -150,8 +139,7 @@ class PeerServer:
             session.closed()
 
     async def _shake_hands(self, stream: WireStream) -> _Session:
-        hello = pb.Hello()
-        hello.ParseFromString(await _expect(stream))
+        hello = pb.Hello.FromString(await _expect(stream))
         challenge = pb.Challenge(
             node=self.me.node,
             incarnation=self.me.incarnation,
@@ -163,11 +151,10 @@ class PeerServer:
         except PeerRefused as error:
             challenge.error, challenge.detail = encode_error(error)
             await stream.send(challenge.SerializeToString())
-            raise self.refuse(hello.node, error) from None
+            raise self.refuse(error) from None
         challenge.proofs.extend(auth.prove_callee(self.me.keys, hello, challenge))
         await stream.send(challenge.SerializeToString())
-        proof = pb.Proof()
-        proof.ParseFromString(await _expect(stream))
+        proof = pb.Proof.FromString(await _expect(stream))
         try:
             key = auth.check_caller(self.me.keys, hello, challenge, proof.proof)
             if not self.roster.observe(hello.node, hello.incarnation):
@@ -176,7 +163,7 @@ class PeerServer:
             name, detail = encode_error(error)
             verdict = pb.Verdict(accepted=False, error=name, detail=detail)
             await stream.send(verdict.SerializeToString())
-            raise self.refuse(hello.node, error) from None
+            raise self.refuse(error) from None
         self.superseded(hello.node)
         await stream.send(pb.Verdict(accepted=True).SerializeToString())
         return _Session(self, stream, hello.node, hello.incarnation, challenge.session, key)
@@ -205,19 +192,16 @@ class PeerServer:
             STALE_INCARNATION, f"{node} connected with a stale incarnation", current=current
         )
 
-    def refuse(self, peer: str, error: PeerRefused) -> PeerRefused:
-        """Counts and reports a rejected caller, and returns the error to raise."""
+    def refuse(self, error: PeerRefused) -> PeerRefused:
+        """Counts a rejected caller, and returns the error to raise."""
         self.refused[error.reason] = self.refused.get(error.reason, 0) + 1
-        if self._on_refused is not None:
-            self._on_refused(peer, error)
         return error
 
     # ---- byte streams -----------------------------------------------------------------------------------
     async def _opening(self, stream: WireStream) -> tuple[_Session, PeerContext, bytes]:
-        opening = pb.Opening()
         try:
             async with asyncio.timeout(HANDSHAKE_S):
-                opening.ParseFromString(await _expect(stream))
+                opening = pb.Opening.FromString(await _expect(stream))
         except TimeoutError:
             raise TargetFailed("timed out waiting for the stream header") from None
         session = self._sessions.get(opening.session)
@@ -227,7 +211,7 @@ class PeerServer:
             session.check_incarnation()
             session.openings.check(opening)
         except PeerRefused as error:
-            raise self.refuse("" if session is None else session.peer, error) from None
+            raise self.refuse(error) from None
         context = PeerContext(
             peer=session.peer,
             incarnation=session.incarnation,
@@ -381,7 +365,7 @@ class _Session:
                 batch = pb.Batch.FromString(body)  # type: ignore[arg-type]  # as in node.rpc.link
                 self.check_incarnation()
             except PeerRefused as error:
-                raise inbound.refuse(self.peer, error) from None
+                raise inbound.refuse(error) from None
             inbound.on_peer_activity(self.peer)
             received_at = inbound.clock.monotonic()
             for call in batch.calls:

@@ -18,7 +18,7 @@ from node.shards.receiver import ShardReceiver
 
 
 class StorageHandlers:
-    """Handles PREPARE, COMMIT, FINISH, DRIVE_OPS, LOCK, and shard uploads and downloads."""
+    """Serves peers' requests to prepare and commit writes, run drive operations, take locks and transfer shards."""
 
     def __init__(
         self, member: LocalMember, locks: LockServer, gate: DriveGate, arena: Arena, clock: Clock

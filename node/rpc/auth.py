@@ -43,12 +43,8 @@ class ClusterKeys:
     def __init__(self, secret: bytes, previous: bytes | None = None) -> None:
         assert secret, "the cluster secret must not be empty"
         secrets = (secret,) if previous is None or previous == secret else (secret, previous)
-        self._links = tuple(_derive(each, b"holdfast link v1") for each in secrets)
+        self.links = tuple(_derive(each, b"holdfast link v1") for each in secrets)
         self._beats = tuple(_derive(each, b"holdfast beat v1") for each in secrets)
-
-    @property
-    def links(self) -> tuple[bytes, ...]:
-        return self._links
 
     def sign_heartbeat(self, body: bytes) -> list[bytes]:
         """Returns a heartbeat's MACs, one per secret."""
@@ -156,7 +152,7 @@ class MessageAuthenticator:
 
 
 class StreamOpenAuthenticator:
-    """Authenticates the Opening messages of byte streams. They may arrive in any order, each counter only once."""
+    """Authenticates the first message of each shard transfer. They may arrive in any order, but only once each."""
 
     __slots__ = ("_counter", "_floor", "_key", "_seen")
 
@@ -198,7 +194,7 @@ class StreamOpenAuthenticator:
 
 
 class IncarnationTable:
-    """The highest known incarnation of each node, used to reject messages from older ones."""
+    """Records each node's latest incarnation (start number), to reject messages from its earlier processes."""
 
     __slots__ = ("_highest",)
 

@@ -1,4 +1,4 @@
-"""The RPC client, which sends every call to a peer through the guard.
+"""Sends RPC calls to peers, with timeouts and circuit breakers.
 
 It keeps one persistent link per peer and lane. Calls are batched on the link (node.rpc.link), and shard data uses
 separate streams (node.rpc.transfer).
@@ -40,14 +40,6 @@ class LinkFailure:
     current: int = 0
 
 
-def no_request_id() -> str:
-    return ""
-
-
-def _ignore_activity(_peer: str) -> None:
-    pass
-
-
 class PeerClient:
     """Sends calls to the nodes named in `peers`. Any other node is treated as offline."""
 
@@ -61,7 +53,7 @@ class PeerClient:
         clock: Clock,
         rng: Rng,
         roster: IncarnationTable,
-        request_id: Callable[[], str] = no_request_id,
+        request_id: Callable[[], str],
     ) -> None:
         assert me.node not in peers
         validate_policy_tables(method.name for method in Method)
@@ -86,7 +78,6 @@ class PeerClient:
                     rng=rng,
                     on_ready=self._ready,
                     on_lost=self._lost,
-                    on_life=_ignore_activity,
                 )
                 guard.target("peer", peer, lane)
             for method in Method:
@@ -186,13 +177,15 @@ class PeerClient:
         """Opens a byte stream to a peer, which ends with the peer's reply."""
         link = self.links[(peer, Lane.BULK)]
         target = self._guard.target("peer", peer, Lane.BULK)
-        return await self.streams.upload(link, target, header, deadline)
+        upload = Upload(self.streams, link, target, header, deadline)
+        await upload.open()
+        return upload
 
     def open_download(self, peer: str, header: bytes, *, deadline: float) -> Download:
         """Returns a byte stream from a peer, which opens on the first read."""
         link = self.links[(peer, Lane.BULK)]
         target = self._guard.target("peer", peer, Lane.BULK)
-        return self.streams.download(link, target, header, deadline)
+        return Download(self.streams, link, target, header, deadline)
 
     def _shake_hands(self, link: Link, now: float) -> None:
         """Sends an empty call as a circuit breaker probe."""

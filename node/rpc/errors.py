@@ -25,21 +25,15 @@ UNKNOWN_SESSION = "unknown_session"
 BAD_MESSAGE = "bad_message"
 
 
-_MADE_OTHERWISE = (errors.DriveFailed, errors.CodedError, errors.Deleted, errors.IsDeleteMarker)
+_NEED_ARGUMENTS = (errors.DriveFailed, errors.CodedError, errors.Deleted, errors.IsDeleteMarker)
 
 
-def _travelling() -> dict[str, type[HoldfastError]]:
-    """Returns the error classes that can be rebuilt from a message alone, by name."""
-    found: dict[str, type[HoldfastError]] = {}
-    for name, value in vars(errors).items():
-        if isinstance(value, type) and issubclass(value, HoldfastError):
-            if value in _MADE_OTHERWISE:
-                continue
-            found[name] = value
-    return found
-
-
-_CLASSES = _travelling()
+# The error classes that can be rebuilt from a message alone, by name.
+_CLASSES: dict[str, type[HoldfastError]] = {
+    name: value
+    for name, value in vars(errors).items()
+    if isinstance(value, type) and issubclass(value, HoldfastError) and value not in _NEED_ARGUMENTS
+}
 
 
 def encode_error(error: BaseException) -> tuple[str, str]:
@@ -62,11 +56,6 @@ def _text(message: str) -> str:
     return message.encode("utf-8", "backslashreplace").decode()
 
 
-def _as_answer(error: HoldfastError) -> HoldfastError:
-    error.answered = True  # type: ignore[attr-defined]
-    return error
-
-
 def decode_error(peer: str, name: str, detail: str) -> HoldfastError:
     """Rebuilds an error that a peer returned, with `answered` set to show that the peer is healthy."""
     error: HoldfastError
@@ -86,4 +75,5 @@ def decode_error(peer: str, name: str, detail: str) -> HoldfastError:
         else:
             kept = cls if issubclass(cls, Unavailable) else TargetFailed
             error = kept(f"{peer}: {detail}" if detail else peer)
-    return _as_answer(error)
+    error.answered = True  # type: ignore[union-attr]
+    return error

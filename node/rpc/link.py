@@ -64,7 +64,7 @@ class Identity:
 
 @dataclass(slots=True, kw_only=True)
 class Session:
-    """The state of an authenticated link that byte streams need."""
+    """The session ID, connection and authenticator with which shard transfers are opened on a link."""
 
     name: bytes
     connection: WireConnection
@@ -86,6 +86,8 @@ class _UnconfirmedMessage(msgspec.Struct):
 
 
 class Link:
+    """A persistent, authenticated connection to one peer for one traffic class."""
+
     def __init__(
         self,
         peer: str,
@@ -98,7 +100,6 @@ class Link:
         rng: Rng,
         on_ready: Callable[[Link], None],
         on_lost: Callable[[Link, HoldfastError], None],
-        on_life: Callable[[str], None],
     ) -> None:
         self.peer = peer
         self.lane = lane
@@ -111,7 +112,7 @@ class Link:
         self._rng = rng
         self._on_ready = on_ready
         self._on_lost = on_lost
-        self.on_peer_activity = on_life
+        self.on_peer_activity: Callable[[str], None] = lambda _peer: None
         self._queue: collections.deque[_Outgoing] = collections.deque()
         self._waiting: dict[int, asyncio.Future[bytes]] = {}
         self._next_id = 1
@@ -286,15 +287,9 @@ class Link:
         waiting, self._waiting = self._waiting, {}
         queue, self._queue = self._queue, collections.deque()
         readiness, self._readiness = self._readiness, []
-        for future in waiting.values():
-            if not future.done():
+        for future in (*waiting.values(), *(each.future for each in queue), *readiness):
+            if future is not None and not future.done():
                 future.set_exception(broken)
-        for outgoing in queue:
-            if outgoing.future is not None and not outgoing.future.done():
-                outgoing.future.set_exception(broken)
-        for ready in readiness:
-            if not ready.done():
-                ready.set_exception(broken)
 
     # ---- one session -----------------------------------------------------------------------------------
     async def _session(self) -> None:
@@ -334,8 +329,7 @@ class Link:
             nonce=self._rng.bytes(auth.NONCE_BYTES),
         )
         await stream.send(hello.SerializeToString())
-        challenge = pb.Challenge()
-        challenge.ParseFromString(await self._expect(stream))
+        challenge = pb.Challenge.FromString(await self._expect(stream))
         if challenge.error:
             raise decode_error(self.peer, challenge.error, challenge.detail)
         try:
@@ -353,8 +347,7 @@ class Link:
         if not self._roster.observe(self.peer, challenge.incarnation):
             raise PeerRefused(STALE_INCARNATION, f"{self.peer} responded with a stale incarnation")
         await stream.send(pb.Proof(proof=proof).SerializeToString())
-        verdict = pb.Verdict()
-        verdict.ParseFromString(await self._expect(stream))
+        verdict = pb.Verdict.FromString(await self._expect(stream))
         if not verdict.accepted:
             raise decode_error(self.peer, verdict.error, verdict.detail)
         return challenge.session, key

@@ -17,7 +17,7 @@ from typing import TypeVar
 from node import limits
 from node.errors import DeadlineExceeded, HoldfastError, Shed, TargetFailed
 from node.guard.guard import Guard
-from node.guard.policy import PEER_METHODS, CallPolicy
+from node.guard.policy import PEER_METHODS
 from node.guard.targets import Target
 from node.rpc.errors import decode_error
 from node.rpc.link import CONNECT_S, Link, Session
@@ -34,21 +34,13 @@ ENDING_WAIT_S = 0.5  # wait for the error from a receiver that closed early
 
 
 class TransferManager:
-    """Opens transfers and counts them against the upload and download limits."""
+    """The state that a node's transfers share, including their counts against the upload and download limits."""
 
     def __init__(self, *, guard: Guard, clock: Clock, request_id: Callable[[], str]) -> None:
         self.guard = guard
         self.clock = clock
         self.request_id = request_id
         self.running = {"upload": 0, "download": 0}
-
-    async def upload(self, link: Link, target: Target, header: bytes, deadline: float) -> Upload:
-        upload = Upload(self, link, target, PEER_METHODS["upload"], deadline)
-        await upload.open(header)
-        return upload
-
-    def download(self, link: Link, target: Target, header: bytes, deadline: float) -> Download:
-        return Download(self, link, target, PEER_METHODS["download"], deadline, header)
 
 
 class _Transfer:
@@ -57,18 +49,14 @@ class _Transfer:
     name = ""
 
     def __init__(
-        self,
-        streams: TransferManager,
-        link: Link,
-        target: Target,
-        policy: CallPolicy,
-        deadline: float,
+        self, streams: TransferManager, link: Link, target: Target, header: bytes, deadline: float
     ) -> None:
         self.peer = link.peer
         self._streams = streams
         self._link = link
         self._target = target
-        self._policy = policy
+        self._header = header
+        self._policy = PEER_METHODS[self.name]
         self._stream: WireStream | None = None
         self._ticket = 0
         self._over = True  # until it is admitted
@@ -78,7 +66,7 @@ class _Transfer:
         self._moved_at = now
         self._deadline = min(deadline, now + limits.TRANSFER_LIMIT_S)
 
-    async def _open(self, header: bytes) -> WireStream:
+    async def _open(self) -> WireStream:
         streams = self._streams
         running = streams.running[self.name]
         if running >= self._policy.max_running:
@@ -95,7 +83,7 @@ class _Transfer:
                 session=session.name,
                 bound_ms=max(1, min(left_ms, 0xFFFFFFFF)),
                 request_id=streams.request_id(),
-                header=header,
+                header=self._header,
             )
             session.openings.seal(opening)
             await self._bounded(stream.send(opening.SerializeToString()), self._policy.attempt_s)
@@ -124,6 +112,14 @@ class _Transfer:
             raise
         self._moved_at = clock.monotonic()
         return result
+
+    def _ending(self, message: bytes | None) -> bytes:
+        if message is None:
+            raise TargetFailed(f"{self.peer}: the {self.name} ended without a reply")
+        ending = pb.Ending.FromString(message)
+        if ending.error:
+            raise decode_error(self.peer, ending.error, ending.detail)
+        return ending.payload
 
     def _well(self) -> None:
         """Reports success early, so that a breaker's probe does not last for the whole transfer."""
@@ -169,14 +165,14 @@ def _retrieve_exception(answer: asyncio.Task[bytes | None]) -> None:
 
 
 class Upload(_Transfer):
-    """A stream to a peer, for one user at a time. Call `send` repeatedly, then `finish` or `abort`."""
+    """Streams shard data to a peer, for one task at a time. Call `send` repeatedly, then `finish` or `abort`."""
 
     name = "upload"
 
     _answer: asyncio.Task[bytes | None] | None = None
 
-    async def open(self, header: bytes) -> None:
-        stream = await self._open(header)
+    async def open(self) -> None:
+        stream = await self._open()
         # Await the reply from the start: a receiver that fails early sends its error, which cannot be read after a
         # failed send.
         self._answer = asyncio.get_running_loop().create_task(stream.receive())
@@ -233,15 +229,6 @@ class Upload(_Transfer):
             raise TargetFailed(f"{self.peer}: the upload has already ended")
         return self._stream, self._answer
 
-    def _ending(self, message: bytes | None) -> bytes:
-        if message is None:
-            raise TargetFailed(f"{self.peer}: the upload ended without a reply")
-        ending = pb.Ending()
-        ending.ParseFromString(message)
-        if ending.error:
-            raise decode_error(self.peer, ending.error, ending.detail)
-        return ending.payload
-
     async def _reported_error(
         self, answer: asyncio.Task[bytes | None], error: HoldfastError
     ) -> HoldfastError:
@@ -252,27 +239,15 @@ class Upload(_Transfer):
         except HoldfastError as reported:
             return reported if getattr(reported, "answered", False) else error
         except TimeoutError:
-            return error
+            pass
         return error
 
 
 class Download(_Transfer):
-    """A stream from a peer, for one user at a time. Iterate over it, and call `close` to stop early."""
+    """Streams shard data from a peer, for one task at a time. Iterate over it, and call `close` to stop early."""
 
     name = "download"
-
-    def __init__(
-        self,
-        streams: TransferManager,
-        link: Link,
-        target: Target,
-        policy: CallPolicy,
-        deadline: float,
-        header: bytes,
-    ) -> None:
-        super().__init__(streams, link, target, policy, deadline)
-        self._header = header
-        self._closed = False
+    _closed = False
 
     def __aiter__(self) -> Download:
         return self
@@ -296,14 +271,8 @@ class Download(_Transfer):
         return data
 
     async def _accepted(self) -> WireStream:
-        stream = await self._open(self._header)
-        message = await self._bounded(stream.receive(), self._policy.attempt_s)
-        if message is None:
-            raise TargetFailed(f"{self.peer}: the download ended without a reply")
-        ending = pb.Ending()
-        ending.ParseFromString(message)
-        if ending.error:
-            raise decode_error(self.peer, ending.error, ending.detail)
+        stream = await self._open()
+        self._ending(await self._bounded(stream.receive(), self._policy.attempt_s))
         self._well()
         return stream
 

@@ -31,7 +31,7 @@ SPARE_SHARE = 0.25
 
 
 class SlabQuota(enum.IntEnum):
-    """The quota that a slab counts against."""
+    """The share of the buffer memory that an allocation counts against."""
 
     CLIENT = 0
     PEER = 1
@@ -116,7 +116,6 @@ class Arena:
 
     @property
     def waiting(self) -> int:
-        """Returns the number of waiting allocations."""
         return sum(map(len, self._queues))
 
     def try_alloc(self, nbytes: int, share: SlabQuota = SlabQuota.PEER) -> Slab | None:

@@ -27,7 +27,8 @@ from typing import cast
 from node import limits
 from node.errors import HoldfastError, TargetFailed
 from node.runtime.buffers import uninitialized_buffer
-from node.runtime.tls import CertificateBundle, Certificates, temporary_pem_file
+from node.runtime.scheduling import wake
+from node.runtime.tls import CertificateBundle, Certificates
 
 CONNECT_S = 2.0
 OPENING_S = 3.0  # for a new connection to open its first stream
@@ -124,7 +125,8 @@ class FramedConnection(asyncio.BufferedProtocol):
 
     def resume_writing(self) -> None:
         self._full = False
-        _wake(self._writer)
+        if self._writer is not None:
+            wake(self._writer)
 
     # ---- in ------------------------------------------------------------------------------------------
     async def receive(self) -> tuple[FrameKind, bytes]:
@@ -169,32 +171,12 @@ class FramedConnection(asyncio.BufferedProtocol):
             self._transport.pause_reading()
 
 
-def _wake(waiting: asyncio.Future[None] | None) -> None:
-    if waiting is not None and not waiting.done():
-        waiting.set_result(None)
-
-
 def _message(kind: FrameKind, data: bytes) -> bytes | None:
     if kind is FrameKind.DATA:
         return data
     if kind is FrameKind.END:
         return None
     raise TargetFailed(bytes(data).decode("utf-8", "replace"))
-
-
-def _context(material: CertificateBundle, protocol: ssl._SSLMethod) -> ssl.SSLContext:
-    """Returns a context for mutual TLS with the cluster's CA."""
-    context = ssl.SSLContext(protocol)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.verify_mode = ssl.CERT_REQUIRED
-    with (
-        temporary_pem_file(material.certificate) as certificate,
-        temporary_pem_file(material.key) as key,
-    ):
-        context.load_cert_chain(certificate, key)
-    with temporary_pem_file(material.ca) as authority:
-        context.load_verify_locations(authority)
-    return context
 
 
 # ---- the listening side -----------------------------------------------------------------------------
@@ -267,7 +249,7 @@ class Listener:
 
     async def _listen(self, listening: socket.socket) -> None:
         material = None if self._certificates is None else self._certificates.material
-        context = None if material is None else _context(material, ssl.PROTOCOL_TLS_SERVER)
+        context = None if material is None else material.peer_context(ssl.PROTOCOL_TLS_SERVER)
         server = await asyncio.get_running_loop().create_server(
             lambda: FramedConnection(self._made), sock=listening.dup(), ssl=context
         )
@@ -386,7 +368,7 @@ class TcpConnectionPool:
     async def _connect(self, port: int) -> FramedConnection:
         context = None
         if self._certificates is not None:
-            context = _context(self._certificates.material, ssl.PROTOCOL_TLS_CLIENT)
+            context = self._certificates.material.peer_context(ssl.PROTOCOL_TLS_CLIENT)
         pipe = FramedConnection()
         try:
             async with asyncio.timeout(CONNECT_S):

@@ -34,7 +34,7 @@ def socket_pair() -> tuple[socket.socket, socket.socket]:
 
 
 class DriveLink:
-    """Implements the calls of Drive over a socket. Use it on one event loop."""
+    """Sends drive operations to a drive process over a socket. Use it on one event loop."""
 
     def __init__(self, path: str) -> None:
         self.path = path

@@ -29,7 +29,6 @@ _HANDSHAKE = b"\x16"  # the first byte of a TLS response that is not an alert
 
 
 def client_credentials(certificates: Certificates) -> Any:
-    """Returns gRPC client credentials for the current certificates."""
     found = certificates.material
     return _client_credentials(found.ca, found.key, found.certificate)
 

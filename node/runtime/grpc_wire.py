@@ -17,7 +17,7 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NoReturn
 
 # gRPC's INFO lines would flood the log. It reads this variable once, at import.
 os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
@@ -53,6 +53,12 @@ _secure_blocking_channel: Callable[..., Any] = grpc.secure_channel
 STOP_S = 1.0
 BYTE_LANE_RETRY_S = 30.0  # between attempts to find a peer's TCP listener
 RENEW_AFTER_S = 1.0  # a failing heartbeat channel is replaced after this long
+HEARTBEAT_TIMEOUT_S = 1.0
+HEARTBEATS_IN_FLIGHT = 3  # per peer
+
+_CALL_ERRORS = (grpc.RpcError, asyncio.InvalidStateError, aio.UsageError)
+_CLIENT_ERRORS = (*_CALL_ERRORS, asyncio.CancelledError)
+_SERVER_ERRORS = (*_CALL_ERRORS, aio.InternalError)
 
 Options = list[tuple[str, int]]
 
@@ -102,20 +108,21 @@ _SERVER_OPTIONS: Options = [
 
 
 def client_options(lane: str) -> Options:
-    """Returns the gRPC channel options for a lane."""
     return _CLIENT_OPTIONS + (_BULK_KEEPALIVE if lane == "bulk" else _FAST_KEEPALIVE)
 
 
-def _broken(error: BaseException) -> TargetFailed:
+def _raise_stream_error(error: BaseException) -> NoReturn:
+    """Raises TargetFailed for an error of a gRPC call, unless the current task itself is being cancelled."""
+    if isinstance(error, asyncio.CancelledError):
+        task = asyncio.current_task()
+        if task is not None and task.cancelling():
+            raise error
+        raise TargetFailed("stream aborted") from None
     if isinstance(error, grpc.RpcError) and isinstance(error, aio.AioRpcError):
         # Keep only the root cause, such as "connect: Connection refused (111)".
         cause = (error.details() or "").rpartition("Failed to connect to remote host: ")[2]
-        return TargetFailed(f"{error.code().name}: {cause}")
-    return TargetFailed(str(error) or type(error).__name__)
-
-
-def _cancelled_by_us(task: asyncio.Task[object] | None) -> bool:
-    return task is not None and task.cancelling() > 0
+        raise TargetFailed(f"{error.code().name}: {cause}") from error
+    raise TargetFailed(str(error) or type(error).__name__) from error
 
 
 # ---- the dialling side ------------------------------------------------------------------------------
@@ -135,12 +142,8 @@ class GrpcStream:
                 await self._call.write(bytes(message))
             else:
                 await self._write_first(bytes(message))
-        except asyncio.CancelledError:
-            if _cancelled_by_us(asyncio.current_task()):
-                raise
-            raise TargetFailed("stream aborted") from None
-        except (grpc.RpcError, asyncio.InvalidStateError, aio.UsageError) as error:
-            raise _broken(error) from error
+        except _CLIENT_ERRORS as error:
+            _raise_stream_error(error)
 
     async def _write_first(self, message: bytes) -> None:
         """Sends the first message. It waits for the connection, and would hang in gRPC if the call were cancelled."""
@@ -162,22 +165,14 @@ class GrpcStream:
             if code is grpc.StatusCode.OK:
                 return None
             raise TargetFailed(f"{code.name}: {await self._call.details()}")
-        except asyncio.CancelledError:
-            if _cancelled_by_us(asyncio.current_task()):
-                raise
-            raise TargetFailed("stream aborted") from None
-        except (grpc.RpcError, asyncio.InvalidStateError, aio.UsageError) as error:
-            raise _broken(error) from error
+        except _CLIENT_ERRORS as error:
+            _raise_stream_error(error)
 
     async def end(self) -> None:
         try:
             await self._call.done_writing()
-        except asyncio.CancelledError:
-            if _cancelled_by_us(asyncio.current_task()):
-                raise
-            raise TargetFailed("stream aborted") from None
-        except (grpc.RpcError, asyncio.InvalidStateError, aio.UsageError) as error:
-            raise _broken(error) from error
+        except _CLIENT_ERRORS as error:
+            _raise_stream_error(error)
 
     def abort(self) -> None:
         self._call.cancel()
@@ -237,7 +232,7 @@ class GrpcConnection:
 
 
 class GrpcWire:
-    """Implements Wire over gRPC."""
+    """Opens gRPC connections to peers."""
 
     def __init__(self, certificates: Certificates | None = None) -> None:
         self._certificates = certificates
@@ -250,45 +245,31 @@ class GrpcWire:
 class GrpcServerStream:
     """A WireStream over an incoming gRPC call."""
 
-    __slots__ = ("_aborted", "_context", "_task")
+    __slots__ = ("_context", "_task", "aborted")
 
     def __init__(self, context: Any) -> None:
         self._context = context
         self._task = asyncio.current_task()
-        self._aborted = False
-
-    @property
-    def aborted(self) -> bool:
-        return self._aborted
+        self.aborted = False
 
     async def send(self, message: bytes | memoryview) -> None:
         try:
             await self._context.write(bytes(message))
-        except (
-            grpc.RpcError,
-            asyncio.InvalidStateError,
-            aio.UsageError,
-            aio.InternalError,
-        ) as error:
-            raise _broken(error) from error
+        except _SERVER_ERRORS as error:
+            _raise_stream_error(error)
 
     async def receive(self) -> bytes | None:
         try:
             message = await self._context.read()
-        except (
-            grpc.RpcError,
-            asyncio.InvalidStateError,
-            aio.UsageError,
-            aio.InternalError,
-        ) as error:
-            raise _broken(error) from error
+        except _SERVER_ERRORS as error:
+            _raise_stream_error(error)
         return None if message is aio.EOF else bytes(message)
 
     async def end(self) -> None:
         """Does nothing: the stream ends when its handler returns."""
 
     def abort(self) -> None:
-        self._aborted = True
+        self.aborted = True
         if self._task is not None and not self._task.done():
             self._task.cancel()
 
@@ -397,7 +378,6 @@ class GrpcServer:
 
 
 def _is_call(task: asyncio.Task[Any]) -> bool:
-    """Returns whether this is one of gRPC's handler tasks."""
     return getattr(task.get_coro(), "__name__", "") == "_schedule_rpc_coro"
 
 
@@ -455,19 +435,9 @@ class _HeartbeatChannel:
 class GrpcHeartbeatSender:
     """Implements HeartbeatSender with its own thread and blocking gRPC, so that a busy loop delays nothing."""
 
-    def __init__(
-        self,
-        certificates: Certificates | None = None,
-        *,
-        bound_s: float = 1.0,
-        max_in_flight: int = 3,
-    ) -> None:
+    def __init__(self, certificates: Certificates | None = None) -> None:
         self._certificates = certificates
-        self._bound_s = bound_s
-        self._max_in_flight = max_in_flight
-        self._wake = threading.Event()
-        self._stopping = False
-        self._kicked: set[str] = set()
+        self._stopping = threading.Event()
         self._thread: threading.Thread | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
 
@@ -481,18 +451,16 @@ class GrpcHeartbeatSender:
         self._loop = asyncio.get_running_loop()
         lanes = [_HeartbeatChannel(peer, self._certificates) for peer in peers]
         self._thread = threading.Thread(
-            target=self._run, args=(lanes, interval_s, make, answered), name="pulse", daemon=True
+            target=self._run,
+            args=(lanes, interval_s, make, answered),
+            name="heartbeats",
+            daemon=True,
         )
         self._thread.start()
 
-    def retry_now(self, peer: str) -> None:
-        self._kicked.add(peer)
-        self._wake.set()
-
     def stop(self) -> None:
         """Stops the thread and waits briefly for it."""
-        self._stopping = True
-        self._wake.set()
+        self._stopping.set()
         if self._thread is not None:
             self._thread.join(STOP_S)
 
@@ -505,21 +473,14 @@ class GrpcHeartbeatSender:
     ) -> None:
         due = time.monotonic()
         pool = ThreadPoolExecutor(
-            max(1, self._max_in_flight * len(lanes)), thread_name_prefix="heartbeat"
+            max(1, HEARTBEATS_IN_FLIGHT * len(lanes)), thread_name_prefix="heartbeat"
         )
-        while not self._stopping:
-            now = time.monotonic()
-            everyone = now >= due
-            if everyone:
-                due = max(due + interval_s, now + interval_s / 2)
+        while not self._stopping.wait(max(0.0, due - time.monotonic())):
+            due = max(due + interval_s, time.monotonic() + interval_s / 2)
             for lane in lanes:
-                kicked = lane.peer in self._kicked
-                self._kicked.discard(lane.peer)
-                beat = make(lane.peer) if everyone or kicked else b""
-                if beat and lane.enter(self._max_in_flight):
+                beat = make(lane.peer)
+                if beat and lane.enter(HEARTBEATS_IN_FLIGHT):
                     pool.submit(self._beat, lane, lane.asker(), beat, answered)
-            self._wake.wait(max(0.0, due - time.monotonic()))
-            self._wake.clear()
         for lane in lanes:
             lane.close()  # cancels heartbeats in flight
         pool.shutdown(wait=False, cancel_futures=True)
@@ -534,7 +495,7 @@ class GrpcHeartbeatSender:
         """Sends one heartbeat, on a pool thread."""
         sent_at = time.monotonic()
         try:
-            answer = ask(beat, timeout=self._bound_s)
+            answer = ask(beat, timeout=HEARTBEAT_TIMEOUT_S)
         except (grpc.RpcError, ValueError):  # ValueError: the channel was closed meanwhile
             lane.sick = True
             return
@@ -542,8 +503,8 @@ class GrpcHeartbeatSender:
             lane.leave()
         lane.sick = False
         loop = self._loop
-        if loop is not None and not self._stopping and not loop.is_closed():
+        if loop is not None and not self._stopping.is_set() and not loop.is_closed():
             try:
                 loop.call_soon_threadsafe(answered, lane.peer, answer, time.monotonic() - sent_at)
             except RuntimeError:
-                self._stopping = True  # the loop has just been closed
+                self._stopping.set()  # the loop has just been closed

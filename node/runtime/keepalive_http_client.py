@@ -158,7 +158,7 @@ class _Server:
 
 
 class DownloadClient:
-    """Sends requests without a body. `trust` returns the context for TLS."""
+    """Sends HTTP GET and HEAD requests over pooled connections. `trust` returns the context for TLS."""
 
     def __init__(self, trust: Callable[[], ssl.SSLContext]) -> None:
         self._trust = trust

@@ -10,7 +10,6 @@ from pathlib import Path
 from node.limits import KIB
 
 _PROC = Path("/proc")
-_OWN = ("Pss_Anon:", "Pss_Shmem:")
 
 
 def used_bytes() -> int:
@@ -18,17 +17,13 @@ def used_bytes() -> int:
 
     It avoids the more exact `smaps`, which takes a lock that a hung drive process may hold indefinitely.
     """
-    own = _pages_of(os.getpid(), "RssAnon:", "RssShmem:")  # counts shared memory once
-    return own + sum(_pages_of(child, "RssAnon:") for child in _children())
+    own = _sum_fields(os.getpid(), "status", "RssAnon:", "RssShmem:")  # counts shared memory once
+    return own + sum(_sum_fields(child, "status", "RssAnon:") for child in _children())
 
 
 def shared_bytes(pid: int) -> int:
     """Returns a process's proportional memory use. Never use it on a drive process (see `used_bytes`)."""
-    try:
-        lines = _PROC.joinpath(str(pid), "smaps_rollup").read_text().splitlines()
-    except OSError:
-        return 0
-    return sum(int(line.split()[1]) * KIB for line in lines if line.startswith(_OWN))
+    return _sum_fields(pid, "smaps_rollup", "Pss_Anon:", "Pss_Shmem:")
 
 
 def _children() -> Iterator[int]:
@@ -37,9 +32,9 @@ def _children() -> Iterator[int]:
             yield from map(int, thread.read_text().split())
 
 
-def _pages_of(pid: int, *kinds: str) -> int:
+def _sum_fields(pid: int, file: str, *fields: str) -> int:
     try:
-        lines = _PROC.joinpath(str(pid), "status").read_text().splitlines()
+        lines = _PROC.joinpath(str(pid), file).read_text().splitlines()
     except OSError:  # the process has ended
         return 0
-    return sum(int(line.split()[1]) * KIB for line in lines if line.startswith(kinds))
+    return sum(int(line.split()[1]) * KIB for line in lines if line.startswith(fields))

@@ -18,9 +18,8 @@ def call_after_pending_io(
     Under load this gives fewer, larger batches and so fewer wake-ups. On an idle loop it costs microseconds.
     """
     soon: Callable[..., object] = loop.call_soon
-    soon(
-        *(soon,) * GATHER_ITERATIONS, action, *arguments
-    )  # each iteration schedules the next, without running Python code
+    # Each iteration schedules the next, without running Python code.
+    soon(*(soon,) * GATHER_ITERATIONS, action, *arguments)
 
 
 def wake(waiting: asyncio.Future[None]) -> None:

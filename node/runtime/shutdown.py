@@ -20,11 +20,11 @@ CHILD_POLL_INTERVAL_S = 0.02
 
 
 class ShutdownRequest:
-    """A request to stop or restart this process. `late` is called if stopping takes longer than STOP_S."""
+    """A request to stop or restart this process. `on_timeout(restart)` is called STOP_S after the request."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_timeout: Callable[[bool], None] = lambda _restart: None) -> None:
         self.restart = False
-        self.late: Callable[[], None] = lambda: None
+        self._on_timeout = on_timeout
         self._asked = asyncio.Event()
 
     @property
@@ -38,7 +38,7 @@ class ShutdownRequest:
             return
         self.restart = restart
         self._asked.set()
-        asyncio.get_running_loop().call_later(STOP_S, self.late)
+        asyncio.get_running_loop().call_later(STOP_S, lambda: self._on_timeout(self.restart))
 
     async def wait(self) -> None:
         await self._asked.wait()

@@ -75,9 +75,9 @@ def freeze_gc() -> None:
 class CpuThreadPool:
     """A thread pool for erasure coding and hashing, with one thread per core (2 to 8)."""
 
-    def __init__(self, threads: int | None = None) -> None:
+    def __init__(self) -> None:
         self._pool = concurrent.futures.ThreadPoolExecutor(
-            max_workers=threads or min(8, max(2, os.cpu_count() or 2)),
+            max_workers=min(8, max(2, os.cpu_count() or 2)),
             thread_name_prefix="cpu",
         )
 

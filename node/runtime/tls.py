@@ -30,6 +30,17 @@ class CertificateBundle:
     ca: bytes
     expires_s: float
 
+    def peer_context(self, side: ssl._SSLMethod) -> ssl.SSLContext:
+        """Returns a context for mutual TLS with the cluster's CA."""
+        context = ssl.SSLContext(side)
+        context.minimum_version = ssl.TLSVersion.TLSv1_2
+        context.verify_mode = ssl.CERT_REQUIRED
+        with temporary_pem_file(self.certificate) as chain, temporary_pem_file(self.key) as key:
+            context.load_cert_chain(chain, key)
+        with temporary_pem_file(self.ca) as authority:
+            context.load_verify_locations(authority)
+        return context
+
 
 class Certificates:
     """The node's current certificate. `context` is for client-facing servers."""

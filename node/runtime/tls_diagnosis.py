@@ -9,7 +9,7 @@ import asyncio
 import ssl
 
 from node.config.tls import TlsFiles
-from node.runtime.tls import Certificates, temporary_pem_file
+from node.runtime.tls import Certificates
 
 STEP_TIMEOUT_S = 1.0  # for each step of a diagnostic handshake
 
@@ -75,6 +75,13 @@ async def _peer_accepts_certificate(context: ssl.SSLContext, host: str, port: in
         writer.transport.abort()
 
 
+def _context(mine: Certificates, side: ssl._SSLMethod) -> ssl.SSLContext:
+    """Returns a context with the same certificates that gRPC uses, without rereading the files."""
+    context = mine.material.peer_context(side)
+    context.set_alpn_protocols(["h2"])
+    return context
+
+
 def _explain(error: ssl.SSLCertVerificationError, use: str, host: str, files: TlsFiles) -> str:
     """Describes a verification error and its remedy."""
     code = error.verify_code
@@ -91,19 +98,3 @@ def _explain(error: ssl.SSLCertVerificationError, use: str, host: str, files: Tl
     if code in _STRANGE_ISSUERS:
         return f"it is not signed by {files.ca} (HOLDFAST_TLS_CA): one CA must sign the certificates of all nodes"
     return error.verify_message
-
-
-def _context(mine: Certificates, side: ssl._SSLMethod) -> ssl.SSLContext:
-    """Returns a context with the same certificates that gRPC uses, without rereading the files."""
-    found = mine.material
-    context = ssl.SSLContext(side)
-    context.verify_mode = ssl.CERT_REQUIRED
-    context.set_alpn_protocols(["h2"])
-    with (
-        temporary_pem_file(found.certificate) as certificate,
-        temporary_pem_file(found.key) as key,
-        temporary_pem_file(found.ca) as ca,
-    ):
-        context.load_cert_chain(certificate, key)
-        context.load_verify_locations(ca)
-    return context

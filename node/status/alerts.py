@@ -33,14 +33,8 @@ def _merged(by_node: Mapping[str, Sequence[Alert]]) -> tuple[models.Alert, ...]:
             since_s, nodes = found.get(key, (alert.since_s, ()))
             found[key] = min(since_s, alert.since_s), (*nodes, node)
     return tuple(
-        models.Alert(
-            name=name,
-            severity=severity,
-            summary=summary,
-            since_s=found[severity, name, summary][0],
-            nodes=found[severity, name, summary][1],
-        )
+        models.Alert(name=name, severity=severity, summary=summary, since_s=since_s, nodes=nodes)
         for severity in _SEVERITIES
-        for gravity, name, summary in sorted(found)
-        if gravity == severity
+        for (level, name, summary), (since_s, nodes) in sorted(found.items())
+        if level == severity
     )

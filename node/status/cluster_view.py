@@ -1,11 +1,11 @@
-"""Implements the admin API's `ClusterView` from membership, local drives and the peers' status reports."""
+"""Implements the admin API's cluster status and operations, using local state and the peers' status reports."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
 from importlib.metadata import version
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -25,6 +25,7 @@ from node.status import node_logs, safe_shutdown
 from node.status import pools as pool_status
 from node.status import repair as repair_status
 from node.status import replication as replication_status
+from node.status.interfaces import Engine, Node
 from node.status.notices import notices
 from node.status.reports import (
     AcceptDrive,
@@ -37,9 +38,6 @@ from node.status.reports import (
     scan_report,
 )
 from node.status.safe_shutdown import GetReadiness, NodeReadiness, Shutdown
-
-if TYPE_CHECKING:
-    from node.status.interfaces import Engine, Node
 
 _standing = msgspec.msgpack.Decoder(NodeReadiness)
 
@@ -67,6 +65,7 @@ class ClusterView:
         now = node.clock.monotonic()
         facts = {name: (now - at, report) for name, (at, report) in self._exchange.cached.items()}
         facts[node.settings.node] = (0.0, self._exchange.own())
+        online = self._exchange.online_reports().values()
         durability: Any = topology.durability if topology else node.settings.durability or "strict"
         return models.Cluster(
             cluster_id=topology.cluster_id.hex() if topology else "",
@@ -80,19 +79,13 @@ class ClusterView:
                 node,
                 details.get("reasons", ()),
                 replication=self._replication_problem(),
-                inventory=max(
-                    (
-                        report.inventory_problem
-                        for report in self._exchange.online_reports().values()
-                    ),
-                    default="",
-                ),
+                inventory=max(report.inventory_problem for report in online),
             ),
             nodes=member_status.nodes(node, facts),
             sets=member_status.sets(engine.cluster) if engine is not None else (),
             placement=self.pools(),
             repair=self.repair(),
-            lifecycle=repair_status.lifecycle(self._exchange.online_reports().values()),
+            lifecycle=repair_status.lifecycle(online),
             holds=_holds(engine.usages.total) if engine is not None else None,
         )
 
@@ -127,10 +120,7 @@ class ClusterView:
         return self.repair()
 
     def _replication_problem(self) -> str:
-        return max(
-            (facts.replication_problem for facts in self._exchange.online_reports().values()),
-            default="",
-        )
+        return max(each.replication_problem for each in self._exchange.online_reports().values())
 
     async def replication(self, bucket: str, *, deadline: float) -> models.Replication:
         return await replication_status.replication(
@@ -138,10 +128,8 @@ class ClusterView:
         )
 
     async def census(self, *, deadline: float) -> models.RedundancyScan:
-        engine = self._engine()
-        await engine.census.take(deadline=deadline)
-        facts = scan_report(engine.census, self._node.clock.monotonic())
-        return repair_status.redundancy_scan(self._node.settings.node, facts)
+        await self._engine().census.take(deadline=deadline)
+        return self.scan_progress()
 
     def start_scan(self) -> models.RedundancyScan:
         self._engine().census.request()
@@ -149,8 +137,7 @@ class ClusterView:
 
     def scan_progress(self) -> models.RedundancyScan:
         """Returns this node's last redundancy scan and the progress of a running one."""
-        engine = self._engine()
-        facts = scan_report(engine.census, self._node.clock.monotonic())
+        facts = scan_report(self._engine().census, self._node.clock.monotonic())
         return repair_status.redundancy_scan(self._node.settings.node, facts)
 
     async def start_scrub(self, *, deadline: float) -> models.Scrub:
@@ -191,7 +178,6 @@ class ClusterView:
         )
 
     async def release_lock(self, resource: str, *, deadline: float) -> bool:
-        """Force-releases a lock. Returns False if this node's lock server does not have it."""
         locks, membership = self._engine().locks, self._node.membership
         held = locks.table.list_by_name(self._node.clock.monotonic(), resource, limit=1)
         if not held or held[0].resource != resource:

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import asdict
-from typing import TYPE_CHECKING
 
 from node.admin_api import models
 from node.config import feature_levels
 from node.errors import ClientError, VaultUnavailable
 from node.model.encryption import VAULT_PREFIX
 from node.object_jobs.rewrap import RewrapCursor, Rewrapper
-
-if TYPE_CHECKING:
-    from node.status.interfaces import Engine
+from node.status.interfaces import Engine
 
 
 async def vault_keys(engine: Engine) -> models.VaultKeys:

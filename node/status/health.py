@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from node.observe.health import SetLayout, Snapshot
-
-if TYPE_CHECKING:
-    from node.status.interfaces import Node
+from node.status.interfaces import Node
 
 
 def snapshot(node: Node) -> Snapshot:
-    """Returns the current snapshot, for `node.observe.health` to evaluate."""
     engine, me = node.engine, node.settings.node
     members = node.settings.node_names if engine is None else engine.cluster.nodes
     names = members if me in members else (*members, me)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import accumulate
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -14,13 +13,11 @@ from node.observe.metric_types import CALL_BOUNDS_S, REQUEST_BOUNDS_S
 from node.observe.samples import quantile
 from node.quorum.fan_out import FanOut
 from node.rpc.methods import Method
+from node.status.interfaces import Node
 from node.status.node_logs import check_node_name
 from node.status.reports import ReadHistory, StatusExchange
 
 HISTORY_ASK_S = 1.5  # how long a chart waits for the other nodes
-
-if TYPE_CHECKING:
-    from node.status.interfaces import Node
 
 _page = msgspec.msgpack.Decoder(HistoryPage)
 

@@ -45,7 +45,7 @@ from node.runtime.shutdown import ShutdownRequest
 
 
 class CertificateMonitor(Protocol):
-    """Certificate problems, by node."""
+    """Reports the TLS certificate problem of each affected node."""
 
     faults: dict[str, str]
 

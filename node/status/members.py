@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 import msgspec
 
@@ -13,21 +13,13 @@ from node.cluster.membership import PeerStatus
 from node.config.volumes import site_names
 from node.guard.breaker import BreakerState
 from node.quorum.erasure_sets import DRIVES_ONLINE, Cluster
+from node.status.interfaces import Node
 from node.status.reports import DriveReport, NodeReport
-
-if TYPE_CHECKING:
-    from node.status.interfaces import Node
 
 _BREAKERS: dict[BreakerState, models.BreakerName] = {
     BreakerState.CLOSED: "closed",
     BreakerState.HALF_OPEN: "half-open",
     BreakerState.OPEN: "open",
-}
-_STATES: dict[PeerStatus, models.NodeState] = {
-    PeerStatus.UP: "up",
-    PeerStatus.SUSPECT: "suspect",
-    PeerStatus.DEAD: "dead",
-    PeerStatus.UNKNOWN: "unknown",
 }
 
 
@@ -65,7 +57,7 @@ def _node(
     return models.Node(
         name=name,
         site=site,
-        state=_STATES[state.status],
+        state=state.status.value,
         slow=slow,
         incarnation=state.incarnation,
         rtt_ms=state.rtt_s * 1000,

@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import msgspec
 
 from node.admin_api import models
 from node.errors import ClientError, Unavailable
 from node.status import support_bundle
+from node.status.interfaces import Node
 from node.status.reports import AdminRequest, LogPage, ReadLog, ReadTrace, StatusExchange, TracePage
 from node.status.support_bundle import GetSupportBundle, SupportBundle
-
-if TYPE_CHECKING:
-    from node.status.interfaces import Node
 
 _log = msgspec.msgpack.Decoder(LogPage)
 _trace = msgspec.msgpack.Decoder(TracePage)
@@ -43,17 +39,7 @@ async def trace(
     else:
         page = _trace.decode(await call_node(node, exchange, name, request, deadline))
     requests = tuple(
-        models.TracedRequest(
-            finished_s=each.finished_s,
-            request_id=each.request_id,
-            operation=each.operation,
-            bucket=each.bucket,
-            status=each.status,
-            code=each.code,
-            seconds=each.seconds,
-            client=each.client,
-        )
-        for each in page.requests
+        models.TracedRequest.model_validate(each, from_attributes=True) for each in page.requests
     )
     return models.Trace(node=name, requests=requests, next_after=page.next_after)
 
@@ -61,7 +47,6 @@ async def trace(
 async def fetch_support_bundle(
     node: Node, exchange: StatusExchange, name: str, *, deadline: float
 ) -> models.SupportBundle:
-    """Returns the support bundle of the node `name`."""
     if name == node.settings.node:
         found = support_bundle.build(node)
     else:

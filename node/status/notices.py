@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Mapping
 
 from node.cluster.membership import PeerStatus
 from node.cluster.pools import LISTED
 from node.drives.startup_classification import node_replacements
-
-if TYPE_CHECKING:
-    from node.status.interfaces import Node
+from node.status.interfaces import Node
 
 
 def notices(
     node: Node, not_ready: Iterable[str], *, replication: str, inventory: str
 ) -> tuple[str, ...]:
     """Returns one sentence per problem. The arguments are the reasons why the node or a job is blocked, if any."""
-    found = [*not_ready, *_trust(node), *_links(node), *_lists(node), *node.bootstrap.waiting_for]
+    faults = {} if node.certificate_monitor is None else node.certificate_monitor.faults
+    found = [*not_ready, *faults.values(), *_links(node, faults), *_lists(node)]
+    found += node.bootstrap.waiting_for
     if node.bootstrap.cluster is not None:
         found += [
             f"{new} is configured instead of {old}: start it, set the same HOLDFAST_VOLUMES "
@@ -25,7 +24,9 @@ def notices(
             for old, new in node_replacements(node.settings, node.bootstrap.cluster)
         ]
     found += node.metrics.notices()
-    found += _vault(node)
+    token = None if node.engine is None else node.engine.vault_token
+    if token is not None and token.notice:
+        found.append(token.notice)
     if replication:
         found.append(f"replication is blocked: {replication}")
     if inventory:
@@ -33,20 +34,8 @@ def notices(
     return tuple(dict.fromkeys(found))
 
 
-def _vault(node: Node) -> list[str]:
-    token = None if node.engine is None else node.engine.vault_token
-    return [token.notice] if token is not None and token.notice else []
-
-
-def _trust(node: Node) -> list[str]:
-    return (
-        [] if node.certificate_monitor is None else list(node.certificate_monitor.faults.values())
-    )
-
-
-def _links(node: Node) -> list[str]:
+def _links(node: Node, faults: Mapping[str, str]) -> list[str]:
     """Describes peer connection failures, except those that an offline node or a TLS fault already explains."""
-    faults = {} if node.certificate_monitor is None else node.certificate_monitor.faults
     explained = node.peers.peers if node.settings.node in faults else faults
     return [
         f"{peer}: {trouble.message}"

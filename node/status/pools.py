@@ -18,11 +18,8 @@ def pools(
 ) -> tuple[models.Pool, ...]:
     """Returns the cluster's pools, then the configured ones that are not yet added. `drives` is keyed by node."""
     found = []
-    shares = cluster.weights if cluster is not None else ()
-    total = sum(shares)
     for number, pool in enumerate(cluster.pools if cluster is not None else ()):
-        assert cluster is not None
-        if not pool.removed:
+        if cluster is not None and not pool.removed:
             found.append(
                 models.Pool(
                     number=number + 1,
@@ -30,7 +27,7 @@ def pools(
                     drives_per_node=pool.drives_per_node,
                     parity=pool.parity,
                     state=_state(cluster, number),
-                    share=shares[number] / total,
+                    share=cluster.weights[number] / sum(cluster.weights),
                     **_capacity(pool, drives),
                 )
             )

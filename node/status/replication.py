@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from node.admin_api import models
 from node.errors import CodedError
 from node.model.replication import LATE, REPLICATION, stored_rules
-
-if TYPE_CHECKING:
-    from node.status.interfaces import Engine
+from node.status.interfaces import Engine
 
 
 async def replication(

@@ -1,4 +1,4 @@
-"""Exchanges node status reports between peers, and sends and handles their ADMIN requests.
+"""Exchanges status reports and administrative requests between nodes.
 
 Peers are polled in the background with a 2 s timeout, and their reports are cached with their age, so a page never
 waits for an offline node. Polling is frequent while a user views the status or repair is in progress. Otherwise it
@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import statistics
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -28,11 +27,9 @@ from node.quorum.fan_out import FanOut
 from node.repair.redundancy_scan import RedundancyScanner
 from node.rpc.methods import Method
 from node.status import safe_shutdown, support_bundle
+from node.status.interfaces import Node
 from node.status.safe_shutdown import GetReadiness, Shutdown
 from node.status.support_bundle import GetSupportBundle
-
-if TYPE_CHECKING:
-    from node.status.interfaces import Node
 
 
 class DriveReport(msgspec.Struct, array_like=True, frozen=True):
@@ -115,7 +112,7 @@ class LifecycleReport(msgspec.Struct, array_like=True, frozen=True):
 
 
 class NodeReport(msgspec.Struct, array_like=True, frozen=True):
-    """A node's status report: the response to INFO. New fields may only be appended."""
+    """A node's drive and background job status, as sent to peers. New fields may only be appended."""
 
     drives: tuple[DriveReport, ...]
     queue: int = 0
@@ -136,27 +133,30 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
 
 
 class PauseRepair(msgspec.Struct, array_like=True, frozen=True, tag=1):
-    """ADMIN request to pause or resume repair. Returns `NodeReport`."""
+    """Tells a node to pause or resume repair. Returns `NodeReport`."""
 
     paused: bool
 
 
 class AcceptDrive(msgspec.Struct, array_like=True, frozen=True, tag=2):
-    """ADMIN request to accept an empty drive, or to `rebuild` a damaged one. Returns `NodeReport`."""
+    """Tells a node to put the drive at `path` into service, after emptying it if `rebuild` is set.
+
+    `holdfast drive accept` and `drive rebuild` send it for a replaced or damaged drive. Returns `NodeReport`.
+    """
 
     path: str
     rebuild: bool = False
 
 
 class ReadLog(msgspec.Struct, array_like=True, frozen=True, tag=3):
-    """ADMIN request for the log lines after the cursor `after`, at `level` or above. Returns `LogPage`."""
+    """Requests the log lines after the cursor `after`, at `level` or above. Returns `LogPage`."""
 
     after: int | None = None
     level: str = "debug"
 
 
 class ReadTrace(msgspec.Struct, array_like=True, frozen=True, tag=4):
-    """ADMIN request for recent S3 requests, optionally only failed or slow ones. Returns `TracePage`."""
+    """Requests recent S3 requests, optionally only failed or slow ones. Returns `TracePage`."""
 
     after: int | None = None
     failed: bool = False
@@ -164,11 +164,11 @@ class ReadTrace(msgspec.Struct, array_like=True, frozen=True, tag=4):
 
 
 class ScrubNow(msgspec.Struct, array_like=True, frozen=True, tag=7):
-    """ADMIN request to start a scrub. Returns `NodeReport`."""
+    """Tells a node to start a scrub. Returns `NodeReport`."""
 
 
 class ReadHistory(msgspec.Struct, array_like=True, frozen=True, tag=9):
-    """ADMIN request for the metrics of the last minutes, or hours if `coarse`. Returns `HistoryPage`."""
+    """Requests the metrics of the last minutes, or hours if `coarse`. Returns `HistoryPage`."""
 
     coarse: bool = False
 
@@ -226,7 +226,6 @@ class StatusExchange:
         del self._repaired[:-30]
 
     def is_due(self) -> bool:
-        """Returns whether the peers should be polled now."""
         now = self._node.clock.monotonic()
         if (
             now - self._looked_at < STATUS_REPORT_IDLE_INTERVAL_S
@@ -307,21 +306,13 @@ class StatusExchange:
         state = drive.state
         if state is DriveState.UNFORMATTED and drive.index not in self._node.bootstrap.left_empty:
             state = DriveState.STARTING  # it is being formatted
+        known = drive.index, drive.path, drive.drive_id.hex(), state.name.lower()
         if usage is None:
-            return DriveReport(
-                drive.index,
-                drive.path,
-                drive.drive_id.hex(),
-                state.name.lower(),
-                problem=problem,
-            )
+            return DriveReport(*known, problem=problem)
         # The scrubber's own state is newer than the last drive check.
         scrub = engine.scrubber.states.get(drive.drive_id, usage.scrub) if engine else usage.scrub
         return DriveReport(
-            drive.index,
-            drive.path,
-            drive.drive_id.hex(),
-            state.name.lower(),
+            *known,
             usage.total_bytes,
             usage.free_bytes,
             scrub.finished_s,

@@ -7,8 +7,6 @@ requests: the later node finds the earlier one shutting down or unresponsive.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import msgspec
 
 from locks.errors import LockError
@@ -17,20 +15,18 @@ from node.errors import CodedError
 from node.limits import HANDSHAKE_REQUEST_TIMEOUT_S
 from node.quorum.fan_out import FanOut
 from node.rpc.methods import Method
-
-if TYPE_CHECKING:
-    from node.status.interfaces import Engine, Node
+from node.status.interfaces import Engine, Node
 
 NEEDED = "NodeNeeded"
 _LOCK = "cluster/departure"
 
 
 class GetReadiness(msgspec.Struct, array_like=True, frozen=True, tag=5):
-    """ADMIN request for a node's `NodeReadiness`."""
+    """Requests whether a node accepts writes. Returns `NodeReadiness`."""
 
 
 class Shutdown(msgspec.Struct, array_like=True, frozen=True, tag=6):
-    """ADMIN request to stop or restart gracefully. `force` skips the safety check. Returns `NodeReadiness`."""
+    """Tells a node to stop or restart gracefully. `force` skips the safety check. Returns `NodeReadiness`."""
 
     restart: bool
     force: bool = False

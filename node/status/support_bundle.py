@@ -12,7 +12,7 @@ import platform
 from collections.abc import Iterator
 from importlib.metadata import distributions, version
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote, urlsplit
 
 import msgspec
@@ -21,19 +21,17 @@ from node.config.options import Secret
 from node.config.settings import Settings
 from node.limits import RECENT_LOG_LINES
 from node.observe.log import HIDDEN, recent
-
-if TYPE_CHECKING:
-    from node.status.interfaces import Node
+from node.status.interfaces import Node
 
 _SHORTEST = 6  # shorter URL parts are not secret and would match ordinary text
 
 
 class GetSupportBundle(msgspec.Struct, array_like=True, frozen=True, tag=8):
-    """ADMIN request for a node's `SupportBundle`."""
+    """Requests a node's `SupportBundle`."""
 
 
 class SupportBundle(msgspec.Struct, array_like=True, frozen=True):
-    """File contents by file name."""
+    """A node's diagnostic files (configuration, health, metrics, logs), by file name."""
 
     files: dict[str, str]
 
@@ -62,8 +60,7 @@ def build(node: Node) -> SupportBundle:
         "metrics.txt": node.metrics.render().decode(),
         "log.jsonl": "".join(f"{line.decode(errors='replace')}\n" for line in lines),
         "trace.jsonl": "".join(
-            f"{json.dumps(dict(zip(each.__struct_fields__, msgspec.structs.astuple(each), strict=True)))}\n"
-            for each in requests
+            f"{json.dumps(msgspec.structs.asdict(each))}\n" for each in requests
         ),
         "machine.json": _json(_machine(node.settings.local_paths)),
     }

@@ -534,13 +534,11 @@ class InProcessCluster:
             first_node += count
             for places in group_drives([self.drives_per_node] * count):
                 sets.append(self._set(len(sets), pool, [(names[node], d) for node, d in places]))
-        first = sum(slot.node == sets[0].slots[0].node for slot in sets[0].slots)
         return Topology(
             cluster_id=self.cluster_id,
             nodes=self.names,
             me=me,
             sets=tuple(sets),
-            drives_per_node_in_set=first,
             parity=self.parity,
             durability="strict",
             weights=self.weights,

@@ -13,9 +13,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from node.app.worker import Worker
-from node.app.worker_process import NullPeerServer
 from node.app.workers import messages
-from node.app.workers.heartbeats import NullHeartbeatSender
 from node.errors import HoldfastError, TargetFailed
 from node.rpc.errors import decode_error, encode_error
 from node.runtime.arena import Arena
@@ -202,9 +200,7 @@ class SimWorkerEnvironment:
         by_path = {drive.path: each for drive, each in zip(box.drives, shared, strict=True)}
         machine = replace(
             world.machine(box, proc),
-            heartbeats=NullHeartbeatSender(),
             drive=lambda path, _arena, _settings: by_path[path],
-            peer_server=lambda _accept, _beat: NullPeerServer(),
             arena=lambda _size: arena,
         )
 

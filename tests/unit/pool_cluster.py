@@ -53,7 +53,6 @@ class PoolNode:
             members=self,
             shake_hands=self.exchange_handshakes,
             alone=self.alone,
-            own=self.published,
             clock=self.clock,
             rng=SeededRng(world.drives.seed + 1000),
             log=RecordingLog(),

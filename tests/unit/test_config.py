@@ -44,8 +44,7 @@ def test_minimal_environment_gets_the_defaults() -> None:
     assert settings.node == "node2:9002"
     assert settings.node_names == ("node1:9002", "node2:9002", "node3:9002", "node4:9002")
     assert settings.local_paths == ("/data/disk1", "/data/disk2", "/data/disk3", "/data/disk4")
-    assert settings.drives_per_node == (4, 4, 4, 4)
-    assert not settings.alone
+    assert [(len(pool.nodes), pool.drives_per_node) for pool in settings.pools] == [(4, 4)]
     assert settings.s3_listen == ("0.0.0.0", 9000)
     assert settings.console_listen == ("0.0.0.0", 9001)
     assert settings.peer_listen == ("0.0.0.0", 9002)
@@ -220,7 +219,7 @@ def test_node_must_match_one_entry() -> None:
 
 def test_single_node_needs_no_node_setting() -> None:
     settings = load_with(VOLUMES="/data/disk{1...4}", NODE=None)
-    assert settings.alone
+    assert len(settings.node_names) == 1
     assert settings.local_paths == tuple(f"/data/disk{number}" for number in range(1, 5))
     assert settings.peer_listen == ("0.0.0.0", 9002)
 

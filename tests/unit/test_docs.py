@@ -155,7 +155,7 @@ def test_example_environments_are_valid(name: str) -> None:
     for text in shown:
         filled_in = text.replace("replace-me", "random")  # or it is refused
         settings = load({}, dict(line.split("=", 1) for line in filled_in.splitlines()))
-        assert len(settings.node_names) == 4 and settings.drives_per_node == (4, 4, 4, 4)
+        assert len(settings.node_names) == 4 and [p.drives_per_node for p in settings.pools] == [4]
 
 
 def test_ports_are_the_defaults() -> None:

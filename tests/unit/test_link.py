@@ -81,7 +81,6 @@ def make_link(wire: FakeWire, lost: list[str] | None = None) -> Link:
         rng=NoJitterRng(),
         on_ready=lambda _link: None,
         on_lost=on_lost,
-        on_life=lambda _peer: None,
     )
 
 

@@ -26,8 +26,7 @@ async def test_four_nodes_make_one_set_in_node_order() -> None:
     assert erasure_set.slots[5].path == "/data/disk2"
     assert erasure_set.slots[5].drive_id.hex() == world.format("node2:9002", 1).drive_id
     assert (erasure_set.geometry.k, erasure_set.geometry.n) == (8, 16)
-    assert topology.drives_per_node_in_set == 4
-    assert topology.others == ("node1:9002", "node3:9002", "node4:9002")
+    assert topology.nodes == ("node1:9002", "node2:9002", "node3:9002", "node4:9002")
     assert [position for _, position in topology.local_slots] == [4, 5, 6, 7]
     assert topology.slot_of(erasure_set.slots[5].drive_id) is erasure_set.slots[5]
     assert topology.slot_of(bytes(16)) is None
@@ -58,7 +57,7 @@ async def test_single_node_has_one_set() -> None:
     topology = build_topology(world.settings("local:9002"), await world.form())
     assert topology.sets[0].geometry.k == 2
     assert topology.home("b", "k") is topology.sets[0]
-    assert topology.others == ()
+    assert topology.nodes == (topology.me,)
 
 
 async def test_equal_fingerprints_have_no_difference() -> None:

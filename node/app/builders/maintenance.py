@@ -109,7 +109,6 @@ def build_pools(node: Host, lock_service: LockService) -> PoolManager:
             peer, node.peers, deadline=deadline
         ),
         alone=topology_lock,
-        own=node.membership.published,
         clock=node.clock,
         rng=node.rng,
         log=get_logger("holdfast.pools"),

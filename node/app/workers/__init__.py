@@ -1,1 +1,1 @@
-"""The main process's side of worker processes: forking, supervision, and the messages between them."""
+"""Manages the worker processes that serve S3 clients: forking, supervision and inter-process messages."""

@@ -64,7 +64,6 @@ class SocketChannel(asyncio.Protocol):
     async def over(
         cls, connection: socket.socket, handlers: Mapping[int, Handler]
     ) -> SocketChannel:
-        """Returns a channel over a connected socket."""
         loop = asyncio.get_running_loop()
         _, channel = await loop.create_unix_connection(lambda: cls(handlers), sock=connection)
         return channel

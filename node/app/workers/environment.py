@@ -57,20 +57,15 @@ class WorkerEnvironment(Protocol):
 
 
 class WorkerProcess:
-    """Implements `WorkerHandle` for a real process."""
+    """The channel, drive handoff socket and shared memory of one forked worker."""
 
-    def __init__(self, start: messages.StartWorker) -> None:
+    def __init__(self, start: messages.StartWorker, line: MessageChannel) -> None:
         self.start = start
-        self.channel: SocketChannel | None = None
+        self.line = line
         self.is_closed = False
         self.drive_socket, self.theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.drive_socket.setblocking(False)
         self.arena = create_shared_memory(start.arena_bytes)
-
-    @property
-    def line(self) -> MessageChannel:
-        assert self.channel is not None, "the worker has not started"
-        return self.channel
 
     def connect(self, index: int, drive: DriveProcess) -> None:
         """Sends the worker a connection to the drive's process, if that is running."""
@@ -91,30 +86,28 @@ class WorkerProcess:
         if self.is_closed:
             return
         self.is_closed = True
-        if self.channel is not None:
-            self.channel.close()
+        self.line.close()
         self.drive_socket.close()
         self.theirs.close()
         os.close(self.arena)
 
 
 class SystemEnvironment:
-    """Implements `WorkerEnvironment` for production. `drives` is in the order of the node's volumes."""
+    """Forks real worker processes and owns their sockets. `drives` is in the order of the node's volumes."""
 
     def __init__(self, fork_server: ForkServer, drives: Sequence[DriveProcess]) -> None:
         self._fork_server = fork_server
         self._drives = drives
         self._address = ("", 0)
         self._listeners: dict[int, socket.socket] = {}  # by worker index
-        self._processes: dict[WorkerProcess, None] = {}
+        self._processes: list[WorkerProcess] = []
         for index, drive in enumerate(drives):
             drive.on_start = partial(self._drive_started, index)
 
     async def listen(self, host: str, port: int, count: int) -> None:
         self._address = host, port
-        (
-            await listening_socket(host, port)
-        ).close()  # detects a conflict that a shared socket would hide
+        # An unshared socket detects a conflict that a shared one would hide.
+        (await listening_socket(host, port)).close()
         for index in range(1, count + 1):
             self._listeners[index] = await listening_socket(host, port, shared=True)
 
@@ -130,24 +123,20 @@ class SystemEnvironment:
             listener.close()
 
     async def spawn(self, start: messages.StartWorker, handlers: Handlers) -> WorkerProcess:
-        process = WorkerProcess(start)
-        self._processes = {each: None for each in self._processes if not each.is_closed}
         ours, theirs = socket.socketpair()
-        try:
-            with theirs:
-                given = (theirs, process.theirs, self._listeners[start.index])
-                descriptors = (*(each.fileno() for each in given), process.arena)
-                self._fork_server.spawn(messages.encode(start), descriptors)
+        with theirs, contextlib.ExitStack() as on_error:
+            line = await SocketChannel.over(ours, handlers)
+            on_error.callback(line.close)
+            process = WorkerProcess(start, line)
+            on_error.callback(process.close)
+            given = (theirs, process.theirs, self._listeners[start.index])
+            descriptors = (*(each.fileno() for each in given), process.arena)
+            self._fork_server.spawn(messages.encode(start), descriptors)
             process.theirs.close()
-            self._processes[process] = None
             for index, drive in enumerate(self._drives):
                 process.connect(index, drive)
-            process.channel = await SocketChannel.over(ours, handlers)
-        except BaseException:
-            self._processes.pop(process, None)
-            process.close()
-            ours.close()
-            raise
+            on_error.pop_all()
+        self._processes = [*(each for each in self._processes if not each.is_closed), process]
         return process
 
     def _drive_started(self, index: int) -> None:

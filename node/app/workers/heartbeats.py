@@ -1,4 +1,4 @@
-"""Heartbeat senders for a node with workers: the main process sends heartbeats and forwards the responses."""
+"""Passes the responses to the main process's heartbeats on to its workers, which send none themselves."""
 
 from __future__ import annotations
 
@@ -29,21 +29,5 @@ class ForwardingHeartbeatSender:
 
         self._sender.start(peers, interval_s, make, both)
 
-    def retry_now(self, peer: str) -> None:
-        self._sender.retry_now(peer)
-
     def stop(self) -> None:
         self._sender.stop()
-
-
-class NullHeartbeatSender:
-    """The `HeartbeatSender` of a worker, which sends nothing."""
-
-    def start(self, *_: object) -> None:
-        pass
-
-    def retry_now(self, peer: str) -> None:
-        pass
-
-    def stop(self) -> None:
-        pass

@@ -29,7 +29,7 @@ class MessageType(enum.IntEnum):
 
 
 class StartWorker(msgspec.Struct, array_like=True, frozen=True):
-    """Starts a worker. `number` is never reused in this node; `index` is the worker's position, from 1."""
+    """The start parameters of a worker. `number` is never reused in this node; `index` is its slot, from 1."""
 
     number: int
     index: int
@@ -42,16 +42,16 @@ Written = tuple[tuple[int, bytes, bytes, bool], ...]  # set, key, epoch, whether
 
 
 class StateUpdate(msgspec.Struct, array_like=True, frozen=True):
-    """Sent ten times a second. A heartbeat is (peer, data, rtt_s); the peer is "" unless it is a response."""
+    """The node's state, which the main process sends to each worker ten times a second."""
 
-    heartbeats: tuple[tuple[str, bytes, float], ...]
+    heartbeats: tuple[tuple[str, bytes, float], ...]  # (peer if a response, else "", data, rtt_s)
     identity: int  # version of the node's identities
     written: Written
     audit_full: bool
 
 
 class FormatUpdate(msgspec.Struct, array_like=True, frozen=True):
-    """The encoded cluster format (node.drives.format), and the local drives that do not belong to it."""
+    """Tells a worker the cluster's format.json, and which local drives do not belong to the cluster."""
 
     format: bytes
     left_out: tuple[int, ...]
@@ -75,7 +75,7 @@ class WorkerReport(msgspec.Struct, array_like=True, frozen=True):
 
 
 class RelayedRequest(msgspec.Struct, array_like=True, frozen=True):
-    """The ASGI scope and body of a relayed request. `ending` is the message type that truncated the body."""
+    """An HTTP request that a worker forwards. `ending` is the ASGI message type that truncated the body."""
 
     method: str
     path: str
@@ -91,6 +91,8 @@ class RelayedRequest(msgspec.Struct, array_like=True, frozen=True):
 
 
 class RelayedResponse(msgspec.Struct, array_like=True, frozen=True):
+    """The main process's HTTP response to a `RelayedRequest`."""
+
     status: int
     headers: tuple[tuple[bytes, bytes], ...]
     body: bytes

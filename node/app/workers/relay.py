@@ -28,7 +28,7 @@ _REFUSED = RelayedResponse(
 
 
 class Relay:
-    """An ASGI application in a worker that relays the requests that `takes` selects. `max_bytes` limits the body."""
+    """An ASGI application that forwards selected requests to the main process. `max_bytes` limits the body."""
 
     def __init__(
         self,

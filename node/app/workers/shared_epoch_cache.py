@@ -7,7 +7,7 @@ from node.quorum.epoch_cache import EpochCache
 
 
 class SharedEpochCache(EpochCache):
-    """Collects local writes for sending and, with `forward_observed`, also commits observed from others."""
+    """An epoch cache that queues its writes, and optionally observed commits, for the node's other processes."""
 
     def __init__(self, *, forward_observed: bool) -> None:
         super().__init__()

@@ -23,7 +23,7 @@ from node.app.workers.channel import MessageChannel, Response
 from node.app.workers.environment import WorkerEnvironment, WorkerHandle
 from node.app.workers.lock_owners import owner_process
 from node.app.workers.messages import MessageType
-from node.app.workers.relay import handle_relayed_request as answer_relayed
+from node.app.workers.relay import handle_relayed_request
 from node.app.workers.shared_epoch_cache import SharedEpochCache
 from node.buckets.registry import BucketRegistry
 from node.buckets.throttle import Throttle
@@ -77,7 +77,7 @@ class Host(interfaces.Node, Protocol):
 
 
 class WorkerSlot:
-    """The state of one worker position, which outlives each process that fills it."""
+    """Tracks one of the node's workers across restarts of its process."""
 
     def __init__(self, index: int) -> None:
         self.index = index
@@ -90,7 +90,6 @@ class WorkerSlot:
         self.initial_revisions = (NO_REVISION, NO_REVISION, NO_REVISION)
 
     def begin(self, number: int, *, is_early: bool) -> None:
-        """Resets the state for a new process."""
         self.number, self.is_early, self.report = number, is_early, None
 
     @property
@@ -262,7 +261,6 @@ class Supervisor:
 
     async def _tick_loop(self) -> None:
         """Sends state updates and kills unresponsive workers."""
-        due = self._clock.monotonic()
         while True:
             pause_s = aligned_delay(self._clock.monotonic(), WORKER_TICK_S)
             due = self._clock.monotonic() + pause_s
@@ -333,7 +331,7 @@ class Supervisor:
     ) -> dict[int, Callable[[bytes], Response]]:
         return {
             MessageType.LOCK: self._on_lock,
-            MessageType.RELAY: lambda payload: answer_relayed(
+            MessageType.RELAY: lambda payload: handle_relayed_request(
                 self._node.audited(self._node.s3), payload
             ),
             MessageType.REPORT: lambda payload: self._on_report(slot, metric_receiver, payload),
@@ -403,13 +401,13 @@ class Supervisor:
 
     def activity(self) -> tuple[int, int]:
         """Returns the numbers of client requests in flight and since startup."""
-        report = [slot.report for slot in self._slots if slot.process is not None and slot.report]
-        return sum(each.running for each in report), self._begun + sum(
-            each.begun for each in report
-        )
+        reports = self._live_reports()
+        return sum(r.running for r in reports), self._begun + sum(r.begun for r in reports)
+
+    def _live_reports(self) -> list[ipc.WorkerReport]:
+        return [slot.report for slot in self._slots if slot.process is not None and slot.report]
 
     def _own_revisions(self) -> tuple[int, int, int]:
-        """Returns the main process's format, view and placement revisions."""
         engine, cluster = self._node.engine, self._node.bootstrap.cluster
         if engine is None or cluster is None:
             return NO_REVISION, NO_REVISION, NO_REVISION
@@ -428,8 +426,7 @@ class Supervisor:
 
     def used_bytes(self) -> int:
         """Returns the memory that the workers use in addition to the main and drive processes."""
-        report = [slot.report for slot in self._slots if slot.process is not None and slot.report]
-        return sum(shared_bytes(each.pid) for each in report)
+        return sum(shared_bytes(each.pid) for each in self._live_reports())
 
 
 def _sender(beat: bytes) -> str:
