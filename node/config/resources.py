@@ -11,7 +11,7 @@ from pathlib import Path
 ROOT = Path("/")
 
 
-def cores(root: Path = ROOT) -> int:
+def available_cores(root: Path = ROOT) -> int:
     quotas = [text.split() for text in _limits(root, "", "cpu.max")]  # quota and period, in µs
     older = _limits(root, "cpu", "cpu.cfs_quota_us"), _limits(root, "cpu", "cpu.cfs_period_us")
     quotas += map(list, zip(*older, strict=False))
@@ -19,7 +19,7 @@ def cores(root: Path = ROOT) -> int:
     return max(1, min([len(os.sched_getaffinity(0)), *shares]))
 
 
-def memory_bytes(root: Path = ROOT) -> int:
+def available_memory_bytes(root: Path = ROOT) -> int:
     limits = (*_limits(root, "", "memory.max"), *_limits(root, "memory", "memory.limit_in_bytes"))
     installed = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     return min([installed, *(int(text) for text in limits if text.isdecimal())])

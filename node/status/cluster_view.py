@@ -45,9 +45,9 @@ _standing = msgspec.msgpack.Decoder(NodeReadiness)
 class ClusterView:
     """Reports cluster status and runs administrative actions. It is loaded lazily, with the console."""
 
-    def __init__(self, node: Node, facts: StatusExchange) -> None:
+    def __init__(self, node: Node, exchange: StatusExchange) -> None:
         self._node = node
-        self._exchange = facts
+        self._exchange = exchange
 
     def _engine(self) -> Engine:
         engine = self._node.engine
@@ -137,8 +137,8 @@ class ClusterView:
 
     def scan_progress(self) -> models.RedundancyScan:
         """Returns this node's last redundancy scan and the progress of a running one."""
-        facts = scan_report(self._engine().census, self._node.clock.monotonic())
-        return repair_status.redundancy_scan(self._node.settings.node, facts)
+        report = scan_report(self._engine().census, self._node.clock.monotonic())
+        return repair_status.redundancy_scan(self._node.settings.node, report)
 
     async def start_scrub(self, *, deadline: float) -> models.Scrub:
         self._engine().scrubber.request()

@@ -184,7 +184,7 @@ def test_lock_owner_ids_identify_their_process() -> None:
 def test_default_worker_count_is_limited_by_cores_and_memory(
     monkeypatch: pytest.MonkeyPatch, cores: int, memory_mib: int, expected: int
 ) -> None:
-    monkeypatch.setattr(resources, "cores", lambda: cores)
+    monkeypatch.setattr(resources, "available_cores", lambda: cores)
     count = workers.default_workers(memory_mib * MIB)
     assert count == expected and not workers.memory_limit_error(count, memory_mib * MIB)
 
@@ -204,8 +204,8 @@ def test_default_worker_count_is_limited_by_cores_and_memory(
 def test_worker_count_and_memory_limit_default_to_the_machine(
     monkeypatch, cores, machine_gib, variables, count, limit_mib
 ) -> None:
-    monkeypatch.setattr(resources, "cores", lambda: cores)
-    monkeypatch.setattr(resources, "memory_bytes", lambda: machine_gib << 30)
+    monkeypatch.setattr(resources, "available_cores", lambda: cores)
+    monkeypatch.setattr(resources, "available_memory_bytes", lambda: machine_gib << 30)
     needed = {
         "HOLDFAST_VOLUMES": "node1:9002/data/disk{1...4}",
         "HOLDFAST_ROOT_USER": "root-of-it",
@@ -241,12 +241,15 @@ def test_worker_count_and_memory_limit_default_to_the_machine(
 )
 def test_cgroup_limits_are_detected(monkeypatch, tmp_path, groups, files) -> None:
     monkeypatch.setattr("os.sched_getaffinity", lambda _: range(16))
-    assert resources.cores(tmp_path) == 16
+    assert resources.available_cores(tmp_path) == 16
     there = {f"sys/fs/cgroup/{name}": value for name, value in files.items()}
     for name, value in (there | {"proc/self/cgroup": groups}).items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(f"{value}\n")
-    assert (resources.cores(tmp_path), resources.memory_bytes(tmp_path)) == (3, 64 * MIB)
+    assert (resources.available_cores(tmp_path), resources.available_memory_bytes(tmp_path)) == (
+        3,
+        64 * MIB,
+    )
 
 
 @pytest.mark.parametrize("count", [2, 5, 16, 64])
