@@ -11,7 +11,7 @@ from pathlib import Path
 SMARTCTL_TIMEOUT_S = 10.0
 
 
-def device_of(path: str, sysfs: Path = Path("/sys")) -> str | None:
+def find_block_device(path: str, sysfs: Path = Path("/sys")) -> str | None:
     """Returns the disk that holds a path, such as /dev/sda, or None for overlays, tmpfs and pools."""
     try:
         number = os.stat(path).st_dev
@@ -24,7 +24,7 @@ def device_of(path: str, sysfs: Path = Path("/sys")) -> str | None:
 
 async def predicts_failure(path: str) -> bool | None:
     """Returns whether SMART predicts a failure, or None if unknown. Times out after SMARTCTL_TIMEOUT_S."""
-    device = await asyncio.to_thread(device_of, path)
+    device = await asyncio.to_thread(find_block_device, path)
     if device is None:
         return None
     try:

@@ -25,7 +25,7 @@ def smartctl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     script.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:/usr/bin:/bin")
     monkeypatch.setenv("ANSWER", str(tmp_path / "answer"))
-    monkeypatch.setattr(smart, "device_of", lambda _path: "/dev/sdx")
+    monkeypatch.setattr(smart, "find_block_device", lambda _path: "/dev/sdx")
     return tmp_path / "answer"
 
 
@@ -47,7 +47,7 @@ async def test_without_smartctl_nothing_is_known(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr(smart, "device_of", lambda _path: "/dev/sdx")
+    monkeypatch.setattr(smart, "find_block_device", lambda _path: "/dev/sdx")
     assert await smart.predicts_failure("/data/disk1") is None
 
 
@@ -58,9 +58,9 @@ def test_partition_resolves_to_its_disk(tmp_path: Path) -> None:
     (partition / "partition").write_text("1")
     (tmp_path / "dev" / "block").mkdir(parents=True)
     link = tmp_path / "dev" / "block" / f"{os.major(number)}:{os.minor(number)}"
-    assert smart.device_of(str(tmp_path), tmp_path) is None
+    assert smart.find_block_device(str(tmp_path), tmp_path) is None
     link.symlink_to(partition)
-    assert smart.device_of(str(tmp_path), tmp_path) == "/dev/sdq"
+    assert smart.find_block_device(str(tmp_path), tmp_path) == "/dev/sdq"
 
 
 def test_smart_warning_is_reported_and_can_be_cleared() -> None:
