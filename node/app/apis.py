@@ -18,7 +18,7 @@ from node.identity.openid import TokenVerifier
 from node.identity.openid_login import CodeFlow
 from node.minio_admin.dispatch import MinioAdminDispatcher
 from node.observe.log import get_logger
-from node.s3.app import S3App, create_app
+from node.s3.app import CohostedApi, S3App, create_app
 
 if TYPE_CHECKING:
     from node.migration.admin import Migrations
@@ -95,8 +95,10 @@ def build_minio_admin(node: ApiHost) -> App:
     )
 
 
-def build_s3(node: ApiHost, minio_admin: App) -> S3App:
-    app = create_app(
+def build_s3(
+    node: ApiHost, iam: CohostedApi, minio_admin: App, relay: CohostedApi | None = None
+) -> S3App:
+    return create_app(
         lambda: node.ready_engine().migration.store,
         lambda: node.ready_engine().identity,
         node.metrics.requests,
@@ -108,8 +110,14 @@ def build_s3(node: ApiHost, minio_admin: App) -> S3App:
         log=get_logger("holdfast.s3"),
         trace=node.trace,
         request_bytes=node.memory.request_bytes,
+        query=iam,
+        madmin=MinioAdminDispatcher(minio_admin),
+        relay=relay,
     )
-    app.query = QueryApi(
+
+
+def build_iam_api(node: ApiHost) -> QueryApi:
+    return QueryApi(
         lambda: node.ready_engine().identity,
         node.issuers,
         node.guard,
@@ -119,8 +127,6 @@ def build_s3(node: ApiHost, minio_admin: App) -> S3App:
         trusted_proxies=node.settings.trusted_proxies,
         log=get_logger("holdfast.query"),
     )
-    app.madmin = MinioAdminDispatcher(minio_admin)
-    return app
 
 
 def _migrations(node: ApiHost, s3: S3App) -> Migrations:

@@ -14,7 +14,7 @@ from functools import partial
 from importlib.metadata import version
 
 from erasure.codec import backend_name
-from node.app.apis import build_console, build_minio_admin, build_s3
+from node.app.apis import build_console, build_iam_api, build_minio_admin, build_s3
 from node.app.audit import AuditMiddleware, AuditSink, build_audit_log
 from node.app.certificate import CertificateMonitor
 from node.app.engine import Engine
@@ -282,7 +282,7 @@ class Node:
         return build_console(self, self.s3)
 
     def _s3_app(self) -> S3App:
-        return build_s3(self, self._madmin)
+        return build_s3(self, build_iam_api(self), self._madmin)
 
     async def _bring_up(self) -> None:
         cluster = await self.bootstrap.run()

@@ -17,6 +17,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from locks.messages import Reply, Request
 from locks.messages import decode as decode_message
 from locks.messages import encode as encode_message
+from node.app.apis import build_s3
 from node.app.audit import AuditSink
 from node.app.compose import Node
 from node.app.engine import Engine
@@ -50,7 +51,6 @@ from node.limits import (
     RECENT_REQUESTS,
     WORKER_TIMEOUT_S,
 )
-from node.minio_admin.dispatch import MinioAdminDispatcher
 from node.observe.log import recent
 from node.observe.worker_metrics import MetricsReporter
 from node.rpc.errors import PeerRefused
@@ -243,11 +243,9 @@ class Worker(Node):
 
     def _s3_app(self) -> S3App:
         """Returns the S3 application with health, metrics, IAM and admin requests relayed to the main process."""
-        app = super()._s3_app()
-        app.relay = Relay(self.request)
-        app.query = Relay(self.request, QueryApi.takes, QUERY_BODY_BYTES)
-        app.madmin = MinioAdminDispatcher(Relay(self.request, max_bytes=ARCHIVE_BYTES))
-        return app
+        iam = Relay(self.request, QueryApi.takes, QUERY_BODY_BYTES)
+        minio_admin = Relay(self.request, max_bytes=ARCHIVE_BYTES)
+        return build_s3(self, iam, minio_admin, Relay(self.request))
 
 
 class ForwardedAuditLog:

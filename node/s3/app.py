@@ -54,10 +54,6 @@ class CohostedApi(Protocol):
 class S3App(FastAPI):
     """Serves the health and metrics paths with FastAPI, and passes everything else to `pipeline`."""
 
-    query: CohostedApi | None = None
-    madmin: CohostedApi | None = None
-    relay: CohostedApi | None = None  # forwards health and metrics requests to the main process
-
     def __init__(
         self,
         services: Services,
@@ -65,6 +61,9 @@ class S3App(FastAPI):
         health: Health,
         metrics: RequestMetrics,
         domains: tuple[str, ...],
+        query: CohostedApi | None,
+        madmin: CohostedApi | None,
+        relay: CohostedApi | None,
     ) -> None:
         super().__init__(title="Holdfast S3", docs_url=None, redoc_url=None, openapi_url=None)
         self.services = services
@@ -72,6 +71,8 @@ class S3App(FastAPI):
         self.rejects_early = pipeline.rejects_early  # only S3 accepts uploads
         self.local_client = LocalS3Client(services)  # for the console and the admin APIs
         self._domains = domains
+        self.query, self.madmin = query, madmin
+        self.relay = relay  # forwards health and metrics requests to the main process
         _add_health(self, health)
 
         # The /minio/ paths keep existing MinIO scrape configurations working.
@@ -138,6 +139,9 @@ def create_app(
     log: Log | None = None,
     trace: RingBuffer[TracedRequest] | None = None,
     request_bytes: int | None = None,
+    query: CohostedApi | None = None,
+    madmin: CohostedApi | None = None,
+    relay: CohostedApi | None = None,
 ) -> S3App:
     """Creates the application for a node's S3 port. Each finished request is added to `trace`.
 
@@ -173,7 +177,9 @@ def create_app(
         log,
         trace,
     )
-    return S3App(services, pipeline, health, metrics, (domain, website_domain))
+    return S3App(
+        services, pipeline, health, metrics, (domain, website_domain), query, madmin, relay
+    )
 
 
 def _add_health(app: FastAPI, health: Health) -> None:
